@@ -49,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) stopping: Mutex<()>,
     /// Held while jobs are frozen or thawed, so that a resume cannot disturb a snapshot.
     pub(crate) holding: Mutex<()>,
+    pub(crate) standbys: crate::standbys::Standbys,
 }
 
 impl std::fmt::Debug for Agent {
@@ -98,6 +99,7 @@ impl Agent {
                 }
             }
         }
+        self.shared.standbys.finish(progress);
         if let Some(net) = &self.shared.options.net {
             net.teardown()?;
             progress("removed the job network");
@@ -106,6 +108,21 @@ impl Agent {
         progress("removed the control groups");
         self.shared.lease_end.ask();
         Ok(())
+    }
+
+    /// The lag of each standby of this host's volumes in milliseconds, by app and volume.
+    #[must_use]
+    pub fn standby_lag_ms(&self) -> BTreeMap<host_types::AppId, BTreeMap<String, u64>> {
+        self.shared.standbys.lag_ms()
+    }
+
+    /// The first process of each job that has a network namespace of its own.
+    #[must_use]
+    pub fn bridged_pids(&self) -> Vec<u32> {
+        let jobs = self.jobs().unwrap_or_default().into_iter();
+        jobs.filter(|job| job.claim.spec.network == host_types::job::NetworkMode::Bridge)
+            .filter_map(|job| job.status.pid)
+            .collect()
     }
 
     /// Whether the supervisor thread responds.

@@ -394,6 +394,7 @@ pub fn shim_plan(job: &JobId, run: u32, spec: &JobSpec, resources: &RunResources
         memory_bytes,
         memory_hint,
         secrets: Secrets::of(spec, &resources.ring),
+        leases: Vec::new(),
     }
 }
 

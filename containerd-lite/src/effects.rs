@@ -49,6 +49,7 @@ pub(crate) struct Tools {
     pub(crate) layers: Layers,
     pub(crate) stack: StackOptions,
     pub(crate) volumes: Volumes,
+    pub(crate) leases: volumes::standby::lease::Leases,
     pub(crate) store: StoreClient,
     pub(crate) stopped: Stopped,
     pub(crate) health: crate::health::Health,
@@ -115,6 +116,16 @@ impl Tools {
     pub(crate) fn prepare(&self, claim: &Claim, run: u32) -> Event {
         let place = self.place(claim, run).and_then(|place| {
             let mut plan = container_spec::shim_plan(&claim.job, run, &claim.spec, &place);
+            if claim.spec.platform != PlatformAccess::MemberApi {
+                plan.leases.extend(
+                    claim
+                        .spec
+                        .volumes
+                        .iter()
+                        .filter(|mount| !mount.each_host)
+                        .map(|mount| self.leases.path(&mount.volume)),
+                );
+            }
             if let Some(step) = &claim.spec.step {
                 let layers = |digests: &[Digest]| self.patched(&claim.job, self.layers_of(digests, LayerForm::Image)?);
                 steps::container::adapt(&mut plan.spec, step, &place, layers)?;
@@ -179,6 +190,7 @@ impl Tools {
             if !mount.each_host && spec.platform != PlatformAccess::MemberApi {
                 self.copy_into(&mount.volume, claim)?;
             }
+            self.volumes.check_lease(&self.leases, &mount.volume)?;
             volumes.push((mount.path.clone(), self.volumes.for_job(&self.store, (claim, run), mount)?));
         }
         // Checked here so that a key that has not arrived yet causes a retry.

@@ -56,6 +56,7 @@ mod retain;
 pub mod secrets;
 mod serve;
 pub mod shim;
+mod standbys;
 mod start;
 mod steps;
 mod stray;

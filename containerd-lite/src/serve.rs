@@ -36,6 +36,7 @@ mod rename;
 mod searches;
 mod services;
 mod staging;
+mod standbys;
 mod steps;
 mod streams;
 pub(crate) mod volumes;
@@ -83,6 +84,8 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .raw(&endpoints::MOVE_SEND, moves::send)
         .raw(&endpoints::MOVE_RECEIVE, moves::receive)
         .on(&endpoints::MOVE_INSTALL, |agent, call, ()| moves::install(agent, call))
+        .raw(&host_api::standbys::STANDBY_RECEIVE, standbys::receive)
+        .raw(&host_api::standbys::SNAPSHOTS_RECEIVE, standbys::receive_snapshots)
         .raw(&endpoints::CONNECT, services::connect)
         .on(&endpoints::PROBE, |agent, _, request| probes::run(agent, &request))
         .lines(&endpoints::PROBE_LISTEN, |agent, _, (), out| probes::listen(agent, out))
@@ -115,6 +118,7 @@ fn status(agent: &Agent) -> Result<HostStatus, ApiError> {
         inodes_total: inodes.all,
         memory_available_bytes: os::memory::available_bytes().unwrap_or(0),
         system_memory: jobs.iter().filter_map(system_memory).collect(),
+        standbys: crate::standbys::reports(agent),
         clock_ms: os::clock::wall().unix_millis(),
     })
 }

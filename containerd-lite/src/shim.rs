@@ -22,6 +22,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout};
 use os::file::Durability;
 use rpc::attach::Stream;
 use stdx::Instant;
+use volumes::standby::lease;
 
 use crate::secrets::SecretError;
 
@@ -141,7 +142,7 @@ fn prepare(dir: &Path) -> Result<Shim, ShimError> {
     let job = StoredProcess { pid, started: process::started(pid).unwrap_or(0) };
     let shim = i32::try_from(std::process::id()).unwrap_or(0);
     let shim = StoredProcess { pid: shim, started: process::started(shim).unwrap_or(0) };
-    let stored = StoredShim { version: VERSION, run: plan.run, shim, job };
+    let stored = StoredShim { version: VERSION, run: plan.run, shim, job, watches_leases: true };
     let listener = listen(dir)?;
     write_json(&dir.join(names::SHIM), &stored, Durability::Atomic)?;
     let now = os::clock::now();
@@ -157,6 +158,8 @@ fn prepare(dir: &Path) -> Result<Shim, ShimError> {
         job,
         ended: None,
         linger_until: None,
+        leases: lease::Watch::new(plan.leases.clone()),
+        lease_check_at: (!plan.leases.is_empty()).then_some(now),
         plan,
     })
 }
@@ -197,6 +200,8 @@ struct Shim {
     lines: Lines,
     ended: Option<DownReason>,
     linger_until: Option<Instant>,
+    leases: lease::Watch,
+    lease_check_at: Option<Instant>,
 }
 
 /// Bytes of output read at once.
@@ -221,6 +226,7 @@ impl Shim {
         let mut quiet_at = Some(os::clock::now().after(QUIET_AFTER));
         loop {
             let happened = self.wait(os::clock::now(), quiet_at)?;
+            self.check_leases();
             if !happened.is_empty() {
                 quiet_at = Some(os::clock::now().after(QUIET_AFTER));
             } else if quiet_at.is_some_and(|at| at <= os::clock::now()) {
@@ -237,6 +243,23 @@ impl Shim {
                 os::file::remove_if_exists(&self.dir.join(names::SOCKET))?;
                 return Ok(());
             }
+        }
+    }
+
+    /// Kill the job if the lease of one of its volumes has ended, because the volume's standby may be promoted from then on.
+    fn check_leases(&mut self) {
+        let now = os::clock::now();
+        if self.lease_check_at.is_none_or(|at| now < at) {
+            return;
+        }
+        let left = self.leases.left(lease::now());
+        self.lease_check_at =
+            Some(now.after(left.filter(|left| !left.is_zero()).unwrap_or(lease::POLL).min(lease::POLL)));
+        if left == Some(Duration::ZERO) && self.session(JOB).is_some_and(|job| job.program.signal(libc::SIGKILL)) {
+            self.lease_check_at = None;
+            self.note(
+                "killing the job: its volume has a standby, and this host has lost contact with the store's majority",
+            );
         }
     }
 
@@ -283,6 +306,7 @@ impl Shim {
             .filter_map(Session::deadline)
             .chain(self.lines.deadline())
             .chain(self.linger_until)
+            .chain(self.lease_check_at)
             .chain(quiet_at)
             .min();
         match due {

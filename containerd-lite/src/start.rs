@@ -162,10 +162,21 @@ impl Agent {
         supervise(parts, inbox)?;
         follow_claims(&options, sender.clone()).map_err(thread("claims"))?;
         let (troubles, stopping, holding) = (Mutex::default(), Mutex::default(), Mutex::default());
-        let shared = Shared { options, tools, record, sender, lease_end, troubles, stopping, holding };
+        let shared = Shared {
+            options,
+            tools,
+            record,
+            sender,
+            lease_end,
+            troubles,
+            stopping,
+            holding,
+            standbys: crate::standbys::Standbys::default(),
+        };
         let agent = Agent { shared: Arc::new(shared) };
         crate::reclaim::start(&agent).map_err(thread("reclaim"))?;
         crate::health::sampler::start(&agent).map_err(thread("health"))?;
+        crate::standbys::start(&agent).map_err(thread("standbys"))?;
         agent.maintain_volumes().map_err(thread("volumes"))?;
         Ok(agent)
     }
@@ -235,6 +246,7 @@ fn tools(options: &Options) -> Result<Tools, AgentError> {
             ..StackOptions::of_host(dir("stack"))
         },
         volumes: Volumes::open(&dir("volumes"))?,
+        leases: volumes::standby::lease::Leases::open(&options.run_dir)?,
         store: options.store.clone().retry_timeout(LOOK),
         stopped: Stopped::default(),
         health: Health::new(options),

@@ -126,7 +126,7 @@ mod tests {
             let id = JobId::parse(&format!("{number:0>26}")).or_else(|_| JobId::parse(&os::entropy::uuid())).unwrap();
             let dir = JobDir::of(dir.path(), &id);
             std::fs::create_dir(dir.path()).unwrap();
-            let stored = StoredShim { version: VERSION, run: 1, shim, job };
+            let stored = StoredShim { version: VERSION, run: 1, shim, job, watches_leases: true };
             dir.save(names::SHIM, &stored, Durability::Atomic).unwrap();
         }
         assert_eq!(kill_recorded(dir.path()), 2);

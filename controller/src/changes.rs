@@ -17,6 +17,7 @@ pub(crate) mod releases;
 pub(crate) mod resources;
 pub(crate) mod shared_volumes;
 pub(crate) mod stack;
+pub(crate) mod standbys;
 pub(crate) mod stray_data;
 pub(crate) mod system;
 pub(crate) mod trash;

@@ -12,4 +12,5 @@ pub(crate) mod migration;
 mod previews;
 mod resources;
 pub(crate) mod sleep;
+mod standbys;
 mod trash;

@@ -20,7 +20,7 @@ use crate::membership::members::{self, Members};
 use crate::membership::recovery::fence::Fence;
 use crate::membership::{admission, gateway, removal};
 use crate::network::tenant::TenantNetwork;
-use crate::network::{compose, links, policy, reachability, ssh_relay};
+use crate::network::{compose, failover, links, policy, reachability, ssh_relay};
 use crate::permissions::{self, Socket};
 use crate::store::Store;
 use crate::tls::{acme, ca};
@@ -91,6 +91,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     links::follow(config, &network, &view, &projects, &store, &shutdown).context("link jobs to services")?;
     if config.port.is_some() {
         ssh_relay::relay(config, &view, &shutdown).context("relay pushes to other hosts")?;
+        failover::follow(&agent, &view, &store, &shutdown).context("follow the primaries of datastores")?;
     }
     acme::order(config, &store, &shutdown).context("order certificates")?;
     crate::backups::start(config, &agent, &store, &shutdown).context("run backups")?;

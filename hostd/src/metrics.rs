@@ -92,7 +92,8 @@ impl Metrics {
     fn current(&self) -> HostSample {
         self.sample();
         let store = lock(&self.0.sources).0.store_metrics();
-        HostSample { store, ..lock(&self.0.totals).sample() }
+        let standby_lag_ms = lock(&self.0.sources).0.agent.standby_lag_ms();
+        HostSample { store, standby_lag_ms, ..lock(&self.0.totals).sample() }
     }
 
     fn history(&self, query: &HistoryQuery) -> Result<Vec<MetricsPoint>, ApiError> {

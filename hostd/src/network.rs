@@ -1,6 +1,7 @@
 //! Keeps the job network in line with the store: links between apps, the network policy, and reachability of other hosts.
 
 pub(crate) mod compose;
+pub(crate) mod failover;
 pub(crate) mod links;
 pub(crate) mod policy;
 pub(crate) mod reachability;

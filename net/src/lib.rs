@@ -55,6 +55,7 @@ mod overlay;
 mod owner;
 mod ping;
 mod probe;
+mod reset;
 mod routes;
 mod sysctl;
 mod table;
@@ -74,6 +75,7 @@ pub use network::{Attachment, Network, Reach, Reconciled, own_addresses, remove,
 pub use options::{Options, Overlay};
 pub use ping::ping;
 pub use probe::{ProbeListener, ProbeTargets};
+pub use reset::reset_connections;
 pub use routes::{HostRoute, routes};
 pub use tunnel::TunnelStatus;
 pub use upgrade::silence_resolver;

@@ -3,6 +3,7 @@
 //! Users name a volume within its app. Everywhere else the name starts with the app's id.
 
 mod moves;
+mod standby;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -94,6 +95,10 @@ enum Verb {
     },
     /// Move a volume to another host; its jobs stop only for the last changes
     Move(moves::Move),
+    /// Keep a copy of a volume on another host, a few seconds behind
+    Standby(standby::Set),
+    /// Make a volume's standby the volume. If its host has failed, the writes since the last copy are lost
+    Promote(standby::Promote),
     /// Retire a volume: new jobs get an empty one in its place, on any host with space
     Decommission {
         /// The volume; its data stays until it is deleted
@@ -160,6 +165,8 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
             Ok(())
         }
         Verb::Move(args) => moves::run(context, &controller, &app, &args),
+        Verb::Standby(args) => standby::set(context, &controller, &app, &args),
+        Verb::Promote(args) => standby::promote(context, &controller, &app, &args),
         Verb::Decommission { name } => decommission(context, &controller, &app, &name),
         Verb::Delete { name, purge, consent } => {
             if purge.is_permanent() || name.contains('@') {
@@ -218,6 +225,7 @@ fn list(context: &Context, controller: &Client, app: &App) -> Result<()> {
             copy.name
         ));
     }
+    found.standbys.iter().flat_map(standby::describe).for_each(|line| term::note(&line));
     found.moves.iter().for_each(|record| term::note(&moves::progress(record)));
     if context.format == Format::Json {
         return term::json(&found);

@@ -128,6 +128,9 @@ pub struct StoredShim {
     pub shim: StoredProcess,
     /// The job's first process.
     pub job: StoredProcess,
+    /// Whether the shim kills the job when the lease of one of its volumes ends.
+    #[serde(default)]
+    pub watches_leases: bool,
 }
 
 /// A process identity that is safe against pid reuse.

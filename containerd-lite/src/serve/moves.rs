@@ -7,6 +7,7 @@ use host_api::cell::VOLUMES;
 use host_api::host::{CopyPass, MOVE, MOVE_RECEIVE, PassReport};
 use host_api::objects::VOLUME_MOVES;
 use host_api::objects::VolumeMove;
+use host_api::standbys::STANDBYS;
 use host_types::cell::{MovePhase, VolumeHome};
 use host_types::{ApiError, Code, Fault, HostId, VolumeName};
 use rpc::{CallError, Client};
@@ -17,6 +18,7 @@ use volumes::transfer::{self, Sender, Wire};
 use super::streams::ATTACHED;
 use super::volumes::must_be_free;
 use crate::agent::Agent;
+use crate::standbys::Demand;
 
 /// Interval between progress reports of a pass.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
@@ -117,13 +119,29 @@ impl Source<'_> {
             Some(sender) => sender,
             None => Sender::open(connect(self.agent, record)?, total_bytes, &mut progress)?,
         };
-        let sender = volumes.send(sender, &record.volumes, self.settled, &mut progress)?;
+        let standby = record
+            .standby
+            .as_ref()
+            .map(|id| self.agent.shared.standbys.sender(id).ok_or_else(no_standby))
+            .transpose()?;
+        let on_standby = standby.as_ref().map_or(&[][..], |standby| &standby.record.volumes);
+        let sender = volumes.send(sender, (&record.volumes, on_standby), self.settled, &mut progress)?;
+        if let Some(standby) = &standby {
+            standby.wait(
+                standby.demand(if pass == CopyPass::Final { Demand::Last } else { Demand::Round }),
+                &mut progress,
+            )?;
+        }
         self.controller.send(&PassReport::Progress { sent_bytes: unreported, total_bytes })?;
         if pass == CopyPass::Final {
             must_be_idle(self.agent, record)?;
         }
         Ok(sender)
     }
+}
+
+fn no_standby() -> ApiError {
+    ApiError::retryable(Code::Conflict, "the standby that the move switches to is not running")
 }
 
 /// Fail if anything on this host can change the volumes. A job can outlive its claim, if this host was taken for lost.
@@ -180,7 +198,19 @@ pub(super) fn install(agent: &Agent, call: &Call) -> Result<(), ApiError> {
     let check = || current(agent, call, MovePhase::Installing, |record| &record.to);
     let incoming = agent.shared.tools.volumes.take_incoming(&check()?.app)?;
     let record = check()?;
-    incoming.install(&record.volumes)?;
+    if let Some(id) = &record.standby {
+        let copy = agent.shared.tools.volumes.standby_copy(id)?;
+        let standby = STANDBYS
+            .select(&agent.shared.options.store, |row| Some(row.value).filter(|standby| standby.id == *id))?
+            .pop();
+        let standby = standby.ok_or_else(no_standby)?;
+        check()?;
+        copy.install(standby.epoch, &standby.volumes)?;
+    }
+    // An incoming directory may be left from a move that failed with its source.
+    if record.promoted_copy_ms.is_none() {
+        incoming.install(&record.volumes)?;
+    }
     // The source still has the volumes, so another attempt can succeed.
     must_exist(agent, &record).map_err(|_| ApiError::retryable(Code::Conflict, "the target has lost its copy"))
 }

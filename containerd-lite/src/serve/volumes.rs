@@ -34,11 +34,16 @@ pub(super) fn volume_name(call: &Call) -> Result<VolumeName, ApiError> {
 
 /// Jobs that have a volume and are not down.
 pub(crate) fn users(agent: &Agent, name: &VolumeName) -> Result<Vec<JobView>, ApiError> {
-    let uses = |job: &JobView| job.claim.spec.volumes.iter().any(|mount| mount.volume == *name);
+    users_of(agent, std::slice::from_ref(name))
+}
+
+/// The same for several volumes.
+pub(crate) fn users_of(agent: &Agent, names: &[VolumeName]) -> Result<Vec<JobView>, ApiError> {
+    let uses = |job: &JobView| job.claim.spec.volumes.iter().any(|mount| names.contains(&mount.volume));
     Ok(agent.jobs()?.into_iter().filter(|job| uses(job) && !job.status.state.is_down()).collect())
 }
 
-pub(super) fn must_be_free(agent: &Agent, name: &VolumeName) -> Result<(), ApiError> {
+pub(crate) fn must_be_free(agent: &Agent, name: &VolumeName) -> Result<(), ApiError> {
     let users = users(agent, name)?;
     let Some(spec) = users.first().map(|job| &job.claim.spec) else { return Ok(()) };
     let jobs = Vec::from_iter(users.iter().map(|job| format!("{} ({})", job.claim.spec.process_type, job.claim.job)));
@@ -105,7 +110,7 @@ pub(super) fn delete_snapshot(agent: &Agent, call: &Call) -> Result<(), ApiError
 }
 
 /// Keeps jobs frozen until dropped. If the daemon dies meanwhile, the next one thaws them.
-pub(super) struct FrozenJobs<'a> {
+pub(crate) struct FrozenJobs<'a> {
     _alone: MutexGuard<'a, ()>,
     /// Cgroups frozen by this guard.
     groups: Vec<Cgroup>,
@@ -145,9 +150,15 @@ impl Drop for FrozenJobs<'_> {
 
 /// Freeze every job that uses a volume.
 pub(super) fn hold<'a>(agent: &'a Agent, name: &VolumeName) -> Result<FrozenJobs<'a>, ApiError> {
+    hold_all(agent, std::slice::from_ref(name))
+}
+
+/// Freeze every job that uses one of several volumes.
+pub(crate) fn hold_all<'a>(agent: &'a Agent, names: &[VolumeName]) -> Result<FrozenJobs<'a>, ApiError> {
+    let name = names.first().map_or("", VolumeName::as_str);
     let alone = agent.shared.holding.lock().unwrap_or_else(PoisonError::into_inner);
     let mut still = FrozenJobs { _alone: alone, groups: Vec::new(), paused: Vec::new() };
-    for job in users(agent, name)? {
+    for job in users_of(agent, names)? {
         if job.status.pid.is_none() {
             let why = format!("job {}, which uses volume {name}, is starting", job.claim.job);
             return Err(ApiError::retryable(Code::Conflict, why).hint("try again when it is up"));

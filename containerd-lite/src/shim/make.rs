@@ -24,6 +24,7 @@ pub(super) struct Kept {
     pub(super) logs_error: bool,
     pub(super) memory_bytes: Option<u64>,
     pub(super) memory_hint: Option<String>,
+    pub(super) leases: Vec<std::path::PathBuf>,
 }
 
 /// The container as sent by the child. Its descriptors are those of the saved container, then those of the existing streams.
@@ -62,8 +63,8 @@ fn make(dir: &Path) -> Result<(Made, Vec<OwnedFd>), ShimError> {
     let has = [ends[0].is_some(), ends[1].is_some(), ends[2].is_some(), console.is_some()];
     fds.extend(ends.into_iter().flatten().chain(console));
     let is_attachable = plan.wiring != super::plan::Wiring::Output;
-    let ShimPlan { job, run, logs_output, logs_error, memory_bytes, memory_hint, .. } = plan;
-    let plan = Kept { job, run, logs_output, logs_error, memory_bytes, memory_hint };
+    let ShimPlan { job, run, logs_output, logs_error, memory_bytes, memory_hint, leases, .. } = plan;
+    let plan = Kept { job, run, logs_output, logs_error, memory_bytes, memory_hint, leases };
     Ok((Made { plan, saved, is_attachable, is_terminal, has }, fds))
 }
 

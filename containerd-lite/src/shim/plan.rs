@@ -31,6 +31,9 @@ pub struct ShimPlan {
     /// The parts of the spec that are decrypted in memory.
     #[serde(default)]
     pub secrets: Option<Secrets>,
+    /// The lease files of its volumes, which exist once a volume has a standby.
+    #[serde(default)]
+    pub leases: Vec<std::path::PathBuf>,
 }
 
 /// How a job's streams are wired.

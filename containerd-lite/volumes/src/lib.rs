@@ -4,8 +4,8 @@
 //! allocated to its app.
 //!
 //! Entry point: [`Volumes`]. `copy` copies a tree within this host, for `snapshots`, `staging`, forks and seeds. `transfer` sends one to
-//! another host, and `homes` records in the store where each volume is. The caller freezes the jobs; this crate knows none.
-#![forbid(unsafe_code)]
+//! another host, for `moves` and for a `standby`, and `homes` records in the store where each volume is. The caller freezes the jobs; this crate knows none.
+#![deny(unsafe_code)]
 #![warn(missing_docs)]
 
 use std::fs;
@@ -30,6 +30,9 @@ mod rename;
 mod seed;
 pub mod snapshots;
 pub mod staging;
+pub mod standby;
+#[expect(unsafe_code, reason = "no crate that we use wraps this system call")]
+mod sys;
 pub mod transfer;
 mod upgrade;
 

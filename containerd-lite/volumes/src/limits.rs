@@ -50,3 +50,18 @@ pub const MOVE_LOCK_WAIT: Duration = Duration::from_secs(30);
 
 /// Interval between checks for missing directories that are back, and for copies that no move needs.
 pub const VOLUME_CHECK_PERIOD: Duration = Duration::from_secs(2);
+
+/// Maximum time that jobs are frozen for a standby's copy, which happens every few seconds.
+pub const STANDBY_FREEZE_MAX: Duration = Duration::from_millis(500);
+
+/// Maximum changes that are kept in memory while jobs are frozen, so that they never wait for the network.
+pub const STANDBY_SPOOL_BYTES_MAX: usize = 32 << 20;
+
+/// The size from which a file is cloned while its jobs are frozen, and compared afterwards.
+pub const STANDBY_CLONE_BYTES_MIN: u64 = 1 << 20;
+
+/// Maximum clones of one copy, each with an open descriptor.
+pub const STANDBY_CLONES_MAX: usize = 256;
+
+/// Idle timeout of a standby's connection. The target is silent while it applies a journal.
+pub const STANDBY_SILENCE_MAX: Duration = Duration::from_mins(10);

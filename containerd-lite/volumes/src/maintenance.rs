@@ -7,6 +7,7 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 
 use host_api::cell::{HOSTS, PRESENCE, VOLUMES};
 use host_api::objects::VOLUME_MOVES;
+use host_api::standbys::{STANDBYS, Standby};
 use host_types::cell::VolumeHome;
 use host_types::{ApiError, AppId, HostId, VolumeName};
 use os::signal::Shutdown;
@@ -106,8 +107,14 @@ impl Maintenance {
             let is_arriving = moves.any(|one| one.to == self.host && one.volumes.contains(volume));
             let is_current = VOLUMES.get(&self.store, &[&row.id])?.is_some_and(|now| now.revision == row.revision);
             let is_unused = !is_arriving && is_current && !(self.is_used)(volume)?;
+            let is_here =
+                |standby: &Standby| standby.to.as_ref() == Some(&self.host) && standby.volumes.contains(volume);
             if is_unused && self.has_lost_host(&row.value)? {
                 self.volumes.set_aside(volume)?;
+            } else if is_unused
+                && let Some(standby) = STANDBYS.select(&self.store, |row| Some(row.value).filter(is_here))?.pop()
+            {
+                self.volumes.standby_copy(&standby.id)?.reuse(volume)?;
             }
             Ok(is_unused)
         })?;

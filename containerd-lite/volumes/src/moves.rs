@@ -37,7 +37,7 @@ fn trees(volume: &VolumeName) -> [(String, String); 2] {
     [(volume.to_string(), volume.to_string()), (format!("{volume}@"), format!("{SNAPSHOTS}/{volume}"))]
 }
 
-fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ApiError {
+pub(super) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ApiError {
     let what = format!("{action} {}", path.display());
     move |error| {
         let code = if error.kind() == io::ErrorKind::StorageFull { Code::DiskFull } else { Code::Internal };
@@ -45,11 +45,11 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ApiErr
     }
 }
 
-fn make_dir(path: &Path) -> Result<(), ApiError> {
+pub(super) fn make_dir(path: &Path) -> Result<(), ApiError> {
     os::file::make_dir(path, 0o700).map_err(|error| failed("create", path)(error.source))
 }
 
-fn sync_dir(path: &Path) -> Result<(), ApiError> {
+pub(super) fn sync_dir(path: &Path) -> Result<(), ApiError> {
     os::file::sync_dir(path).map_err(|error| failed("sync", path)(error.source))
 }
 
@@ -77,23 +77,29 @@ impl Volumes {
     /// Sync the disk, and return a second before which all changes show in the change times of files. A write
     /// through a memory mapping sets a file's times only if it is the first after a sync.
     pub fn settle(&self) -> Result<i64, ApiError> {
-        // The file system's own clock, read without using space: a full disk is a reason to move.
-        disk::touch(&self.dir);
-        let now = fs::metadata(&self.dir).map_err(failed("inspect", &self.dir))?.ctime();
+        let now = self.file_clock()?;
         disk::sync_filesystem(&self.dir).map_err(failed("sync", &self.dir))?;
         Ok(now - 1)
     }
 
-    /// Run one pass of a transfer over volumes and their snapshots.
+    /// The second that the file system gives to a change now. It is read without using space: a full disk is a reason to move.
+    pub(super) fn file_clock(&self) -> Result<i64, ApiError> {
+        disk::touch(&self.dir);
+        Ok(fs::metadata(&self.dir).map_err(failed("inspect", &self.dir))?.ctime())
+    }
+
+    /// Run one pass of a transfer over volumes and their snapshots. Of the volumes `on_standby`, it has only the snapshots.
     pub fn send(
         &self,
         sender: Sender,
-        volumes: &[VolumeName],
+        (volumes, on_standby): (&[VolumeName], &[VolumeName]),
         settled: i64,
         progress: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Sender, TransferError> {
         let text = |text: String| CString::new(text).expect("the name of a volume has no NUL");
-        let roots: Roots = volumes.iter().flat_map(trees).map(|(name, path)| (text(name), text(path))).into_map();
+        let is_sent = |(name, _): &(String, String)| on_standby.iter().all(|volume| volume.as_str() != name);
+        let roots: Roots =
+            volumes.iter().flat_map(trees).filter(is_sent).map(|(name, path)| (text(name), text(path))).into_map();
         sender.pass((&self.dir, &roots), settled, progress)
     }
 

@@ -351,7 +351,9 @@ impl Volumes {
         let places = volumes.into_iter().map(|volume| snapshots.join(volume)).chain([self.dir.clone()]);
         for place in places {
             for name in entries(&place).unwrap_or_default() {
-                if !name.starts_with('.') || name == super::moves::INCOMING || name == SNAPSHOTS {
+                if !name.starts_with('.')
+                    || [super::moves::INCOMING, super::standby::STANDBY, SNAPSHOTS].contains(&name.as_str())
+                {
                     continue;
                 }
                 if let Err(error) = disk::remove_tree(&place.join(&name)) {
@@ -418,7 +420,7 @@ fn stamp(tree: &Path) -> Result<i64, SnapshotError> {
     Ok(made.ctime() - 1)
 }
 
-fn entries(dir: &Path) -> Result<Vec<String>, SnapshotError> {
+pub(super) fn entries(dir: &Path) -> Result<Vec<String>, SnapshotError> {
     match fs::read_dir(dir) {
         Ok(entries) => Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

@@ -14,6 +14,9 @@
 //! the same, and sends only the blocks of the others whose hashes differ. The target reads nothing after its listing.
 //! An interrupted transfer resumes from that listing, so neither side keeps any other state on disk.
 //!
+//! For a standby, passes end with `Next` and are collected in a `journal`. The last one runs while the jobs are frozen (`cut`), and
+//! `Commit` then applies them all.
+//!
 //! The trees are untrusted: both sides resolve each name in an open directory and never follow a symlink. The result is that of
 //! `copy`, which needs no memory for each file, and shares blocks, but only works within a host.
 
@@ -31,11 +34,16 @@ use super::attributes::Attributes;
 use crate::limits::{MOVE_LINE_BYTES_MAX, MOVE_SILENCE_MAX};
 
 mod blocks;
+mod cut;
+mod journal;
 mod mirror;
 mod receive;
 mod send;
 
+pub(crate) use cut::Walked;
+pub(crate) use journal::Journal;
 pub use receive::receive;
+pub(crate) use receive::receive_whole;
 pub use send::{Roots, Sender};
 
 /// Failure of a transfer, after which its connection is unusable.
@@ -133,6 +141,14 @@ enum Op {
     Check,
     /// Make the copy durable, and report as for `Check`.
     Sync,
+    /// Leave a directory, and keep its attributes.
+    Up,
+    /// End a pass, without a reply.
+    Next,
+    /// The passes so far add up to the state of `age_ms` ago. Make them durable, and report as for `Check`.
+    Commit {
+        age_ms: u64,
+    },
 }
 
 /// A connection that carries lines of JSON, and raw bytes between them.
@@ -140,6 +156,8 @@ enum Op {
 pub struct Wire {
     input: BufReader<Chain<Cursor<Vec<u8>>, UnixStream>>,
     output: BufWriter<UnixStream>,
+    /// While this is set, it takes all output.
+    spool: Option<Vec<u8>>,
 }
 
 impl Wire {
@@ -151,16 +169,29 @@ impl Wire {
         Ok(Wire {
             input: BufReader::with_capacity(256 << 10, Cursor::new(early).chain(stream)),
             output: BufWriter::with_capacity(256 << 10, output),
+            spool: None,
         })
     }
 
     fn write(&mut self, message: &impl Serialize) -> Result<(), TransferError> {
-        serde_json::to_writer(&mut self.output, message).map_err(|error| TransferError::Connection(error.into()))?;
-        self.write_bytes(b"\n")
+        let mut line = serde_json::to_vec(message).map_err(|error| TransferError::Connection(error.into()))?;
+        line.push(b'\n');
+        self.write_bytes(&line)
     }
 
     fn write_bytes(&mut self, bytes: &[u8]) -> Result<(), TransferError> {
-        self.output.write_all(bytes).map_err(TransferError::Connection)
+        match &mut self.spool {
+            Some(spool) => spool.write_all(bytes),
+            None => self.output.write_all(bytes),
+        }
+        .map_err(TransferError::Connection)
+    }
+
+    /// Replace the idle timeout.
+    pub fn timeout(self, silence: std::time::Duration) -> Result<Wire, TransferError> {
+        let stream = self.output.get_ref();
+        let set = stream.set_read_timeout(Some(silence)).and_then(|()| stream.set_write_timeout(Some(silence)));
+        set.map(|()| self).map_err(TransferError::Connection)
     }
 
     /// Write a message and flush.

@@ -37,6 +37,7 @@ pub mod preview;
 pub mod resource_operation;
 pub mod retention;
 pub mod sleep;
+pub mod standby;
 pub mod trash;
 pub mod validate;
 pub mod volume_move;

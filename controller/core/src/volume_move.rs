@@ -12,6 +12,8 @@
 //! retries, and the hosts resume from the data that the target has.
 //!
 //! Invariant: a switch follows a final pass that ran without jobs, under a hold that has not been released since.
+//!
+//! The promotion of a standby whose source has failed is the second half of a move. It begins with the hold, and has no pass.
 
 pub mod placement;
 
@@ -189,6 +191,19 @@ pub fn next(observed: &Observed) -> Step {
         Step::Retry(_) | Step::Fail(_) if observed.is_held && observed.users == Users::Stopping => Step::Wait,
         Step::Retry(cause) if is_exhausted => Step::Fail(cause),
         step => step,
+    }
+}
+
+/// Choose the next step of a promotion. It has no source to fall back on, so it retries in place.
+#[must_use]
+pub fn next_of_promotion(observed: &Observed) -> Step {
+    match (observed.phase, observed.obstacle) {
+        (MovePhase::Complete | MovePhase::Failed | MovePhase::Starting, _) => next(observed),
+        (_, Some(Obstacle::Permanent)) => Step::Fail(Cause::Obstacle),
+        _ if !observed.is_held => Step::Fail(Cause::Interrupted),
+        (MovePhase::Stopping, None) if observed.users == Users::None => Step::Seal,
+        (MovePhase::Installing, None) if observed.may_retry => Step::Switch,
+        _ => Step::Wait,
     }
 }
 

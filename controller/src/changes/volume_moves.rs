@@ -6,6 +6,7 @@ use api::cell::{CLAIMS, FORMATIONS, HOSTS, LEDGERS, PRESENCE, TASKS, VOLUMES};
 use api::controller::VolumeMove;
 use api::objects::VOLUME_MOVES;
 use api::overview::{ANSWER_MAX, ask_all};
+use api::standbys::STANDBYS;
 use controller_core::compose;
 use controller_core::volume_move::placement::{self, Candidate};
 use serde::Serialize;
@@ -44,6 +45,8 @@ pub(crate) fn draft(app: &AppId, volumes: Vec<VolumeName>, from: &HostId) -> Vol
         error: None,
         stopped_ms: 0,
         ended_ms: 0,
+        standby: None,
+        promoted_copy_ms: None,
     }
 }
 
@@ -55,7 +58,7 @@ fn siblings(store: &StoreClient, app: &AppId) -> Result<Vec<App>, ApiError> {
 }
 
 /// The rows of a table for an app and its siblings.
-fn with_siblings<T: Serialize + DeserializeOwned>(
+pub(crate) fn with_siblings<T: Serialize + DeserializeOwned>(
     store: &StoreClient,
     table: &Table<T>,
     app: &AppId,
@@ -168,7 +171,8 @@ pub(crate) fn candidate(store: &StoreClient, app: &AppId, host: Host) -> Result<
 
 /// The reason for the hold that a move puts on its volumes, by which it recognizes the hold as its own.
 pub(crate) fn hold_reason(record: &VolumeMove) -> String {
-    Fault::VolumeElsewhere.stamp(&format!("{} from {} to {}", VolumeHome::MOVING, record.from, record.to))
+    let how = record.promoted_copy_ms.map_or_else(String::new, |_| format!(" {}", VolumeHome::PROMOTION));
+    Fault::VolumeElsewhere.stamp(&format!("{} from {} to {}{how}", VolumeHome::MOVING, record.from, record.to))
 }
 
 /// Check that the record of one of a move's volumes lets it move.
@@ -181,7 +185,7 @@ pub(crate) fn check_home(record: &VolumeMove, volume: &VolumeName, home: Option<
         Some(VolumeHome { held: Some(reason), .. }) if *reason != hold_reason(record) => {
             conflict(format!("volume {name} is busy: {reason}"))
         }
-        Some(home) if home.missing => {
+        Some(home) if home.missing && record.promoted_copy_ms.is_none() => {
             Err(Fault::VolumeMissing
                 .error(lost_volume_message(name, &format!("has lost its directory on {}", home.host))))
         }
@@ -189,7 +193,7 @@ pub(crate) fn check_home(record: &VolumeMove, volume: &VolumeName, home: Option<
     }
 }
 
-/// Start a drafted move, to `wanted` or else to the host with the most free space.
+/// Start a drafted move, to `wanted` or else to its standby or the host with the most free space.
 pub(crate) fn start(
     controller: &Controller,
     by: By<'_>,
@@ -206,7 +210,18 @@ pub(crate) fn start(
         let fate = format!("cannot be copied from {}, which is unreachable", draft.from);
         return Err(Fault::HostAbsent.error(lost_volume_message(name, &fate)));
     }
-    let record = VolumeMove { to: target(controller, draft, wanted)?, ..draft.clone() };
+    let standbys = with_siblings(store, &STANDBYS, &draft.app)?.into_iter().map(|row| row.value);
+    let mut standbys = standbys
+        .filter(|one| one.from == draft.from && one.volumes.iter().all(|volume| draft.volumes.contains(volume)));
+    let standby = standbys.next();
+    let ready = standby
+        .as_ref()
+        .and_then(|standby| standby.to.as_ref())
+        .filter(|to| wanted.is_none_or(|wanted| wanted == to.as_str()));
+    let record = match ready.map(|to| target(controller, draft, Some(to.as_str()))) {
+        Some(Ok(to)) => VolumeMove { to, standby: standby.map(|standby| standby.id), ..draft.clone() },
+        _ => VolumeMove { to: target(controller, draft, wanted)?, ..draft.clone() },
+    };
     add(controller, by, &record)?;
     log::info!(app:% = record.app, from:% = record.from, to:% = record.to; "move of volumes started");
     Ok(record)
@@ -214,23 +229,31 @@ pub(crate) fn start(
 
 /// Store a move in the place of the earlier ones of its volumes. An app has one running move at a time.
 pub(crate) fn add(controller: &Controller, by: By<'_>, record: &VolumeMove) -> Result<(), ApiError> {
-    let added = controller.writer.commit(by, || {
-        let mut change = Change::new().with(|txn| VOLUME_MOVES.put_in(txn, &[record.app.as_str(), &record.id], record));
-        for row in near(&controller.store, &record.app)? {
-            let overlaps = row.value.volumes.iter().any(|volume| record.volumes.contains(volume));
-            if !row.value.phase.is_final() && (overlaps || row.value.app == record.app) {
-                return Err(under_way(&row.value));
-            }
-            if overlaps {
-                change = change.with(|txn| txn.delete(&VOLUME_MOVES.key(&[&row.id])));
-            }
-        }
-        Ok((change, ()))
-    });
-    added.map(drop)
+    controller.writer.commit(by, || Ok((adding(&controller.store, record)?, ()))).map(drop)
 }
 
-fn target(controller: &Controller, draft: &VolumeMove, wanted: Option<&str>) -> Result<HostId, ApiError> {
+/// The change that does so.
+pub(crate) fn adding(store: &StoreClient, record: &VolumeMove) -> Result<Change, ApiError> {
+    let mut change = Change::new().with(|txn| VOLUME_MOVES.put_in(txn, &[record.app.as_str(), &record.id], record));
+    for row in near(store, &record.app)? {
+        let overlaps = row.value.volumes.iter().any(|volume| record.volumes.contains(volume));
+        // A promotion copies nothing, and does not wait for jobs that are starting on the host that has just failed.
+        let is_in_the_way = match record.promoted_copy_ms {
+            Some(_) => overlaps && row.value.phase.is_in_transit(),
+            None => !row.value.phase.is_final() && (overlaps || row.value.app == record.app),
+        };
+        if is_in_the_way {
+            return Err(under_way(&row.value));
+        }
+        if overlaps {
+            change = change.with(|txn| txn.delete(&VOLUME_MOVES.key(&[&row.id])));
+        }
+    }
+    Ok(change)
+}
+
+/// The host for a drafted move: `wanted` if it can run the jobs, or else the one with the most free space among those that can.
+pub(crate) fn target(controller: &Controller, draft: &VolumeMove, wanted: Option<&str>) -> Result<HostId, ApiError> {
     let store = &controller.store;
     let processes = processes(store, draft)?;
     let mut fitting = Vec::new();

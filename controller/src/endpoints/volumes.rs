@@ -2,6 +2,7 @@
 
 mod from_job;
 pub(crate) mod moves;
+pub(crate) mod standbys;
 pub(crate) mod storage;
 
 use std::collections::BTreeSet;

@@ -9,7 +9,7 @@ use api::cell::VOLUMES;
 use api::controller::VolumeMove;
 use api::host::{CopyPass, JobLayers, LAYERS_FETCH, MOVE_INSTALL};
 use api::objects::VOLUME_MOVES;
-use controller_core::volume_move::{Cause, Observed, Obstacle, Step, Transfer, next};
+use controller_core::volume_move::{Cause, Observed, Obstacle, Step, Transfer, next, next_of_promotion};
 use os::clock::WallTime;
 use stdx::{Backoff, Instant, Rng};
 use store_client::table::{Row, Table};
@@ -23,7 +23,7 @@ use self::observe::{Hindrance, Surroundings};
 use self::transfer::{Connection, host_error};
 use super::runner::{Open, Operation, State};
 use crate::changes::datastores::slots;
-use crate::changes::volume_moves;
+use crate::changes::{standbys, volume_moves};
 use crate::limits::COPY_QUIET_MAX;
 use crate::records::change::{By, Change};
 use crate::records::cluster::hosts;
@@ -76,7 +76,7 @@ impl Operation for Move {
             let listed = Listed {
                 id: record.id.clone(),
                 summary: format!("move of volume {names} from {} to {}: {progress}", record.from, record.to),
-                can_cancel: record.phase.is_in_transit() && !record.for_drain,
+                can_cancel: record.phase.is_in_transit() && !record.for_drain && record.promoted_copy_ms.is_none(),
                 ..Listed::default()
             };
             (row, listed)
@@ -96,7 +96,11 @@ impl Move {
         let hindrance = permanent.or_else(|| self.failure.clone()).or_else(|| around.hindrance.clone());
         let observed = self.observe(controller, &row.value, &around, hindrance.as_ref())?;
         let mut record = self.with_progress(&row.value, hindrance.as_ref());
-        let step = next(&observed);
+        let step = if record.promoted_copy_ms.is_some() { next_of_promotion(&observed) } else { next(&observed) };
+        if record.promoted_copy_ms.is_some() && matches!(self.failure, Some((Obstacle::Transient, _))) {
+            self.failure = None;
+            self.retry_at = os::clock::now().after(LIVE_POLL);
+        }
         let now_ms = os::clock::wall().unix_millis();
         match step {
             Step::Wait => return self.wait(controller, row, &record, observed.in_phase),
@@ -252,7 +256,7 @@ impl Move {
             }
             let mut change = Change::new().with(|_| txn);
             if record.phase == MovePhase::Starting {
-                change = slots::follow(store, change, record)?;
+                change = standbys::follow(store, slots::follow(store, change, record)?, record)?;
             }
             Ok((change, true))
         })?;
@@ -292,7 +296,9 @@ fn home_in_phase(home: &VolumeHome, record: &VolumeMove) -> VolumeHome {
             home.host = record.to.clone();
             home.held = None;
             home.stale_copies.retain(|host| *host != record.to && *host != record.from);
-            home.stale_copies.push(record.from.clone());
+            // After a promotion the source has newer data, which it turns into a snapshot.
+            home.stale_copies.extend(record.promoted_copy_ms.is_none().then(|| record.from.clone()));
+            home.missing = false;
         }
         MovePhase::Copying | MovePhase::Failed => drop(home.held.take_if(|held| *held == reason)),
     }

@@ -32,6 +32,7 @@ fn jobs(store: &StoreClient) -> Result<Vec<HostJob>, ApiError> {
 
 fn status(host: &Host) -> HostStatus {
     HostStatus {
+        standbys: Vec::new(),
         host: host.clone(),
         status: "healthy".into(),
         warnings: Vec::new(),

@@ -38,6 +38,7 @@ pub(super) struct Sources {
     data_dir: PathBuf,
     jobs: UsageReader,
     store: Client,
+    pub(super) agent: Agent,
 }
 
 impl Sources {
@@ -46,6 +47,7 @@ impl Sources {
             run_dir: config.run_dir.clone(),
             data_dir: config.data_dir.clone(),
             jobs: UsageReader::new(agent),
+            agent: agent.clone(),
             store: Client::socket(&paths::store_socket(&config.run_dir)).timeout(Some(RESPONSE_TIMEOUT)),
         }
     }

@@ -95,7 +95,7 @@ pub use sessions::{
     SignInLink, SignInMethod, SignInOptions,
 };
 pub use sinks::{KnownSink, NewSink, SinkState};
-pub use storage::{NewAppVolume, NewVolumeMove, Storage};
+pub use storage::{NewAppVolume, NewVolumeMove, StandbySettings, Storage};
 pub use summaries::{AppState, AppSummaries, AppSummary, DeploymentSummary, HostSummary, Invitation};
 pub use trash::{NewUndelete, TrashPart, Undeleted};
 
@@ -470,6 +470,13 @@ endpoints! {
     VOLUME_MOVE_CANCEL: delete "/apps/:app/volumes/:volume/move", Needs::App(Role::AppAdmin), () => VolumeMove;
     /// Get the running or latest move of a volume.
     VOLUME_MOVE: get "/apps/:app/volumes/:volume/move", Needs::App(Role::AppRead), () => VolumeMove;
+    /// Give a volume a standby on another host, or change its settings. The other volumes of its jobs are copied with it.
+    STANDBY_SET: put "/apps/:app/volumes/:volume/standby", Needs::App(Role::AppAdmin), StandbySettings => crate::standbys::Standby;
+    /// Remove the standby of a volume, with its copy.
+    STANDBY_DELETE: delete "/apps/:app/volumes/:volume/standby", Needs::App(Role::AppAdmin), () => crate::standbys::Standby;
+    /// Start a move to the volume's standby. If the volume's host has failed, that loses the writes since the last copy, and needs
+    /// the query `accept_loss`.
+    STANDBY_PROMOTE: post "/apps/:app/volumes/:volume/promote" ["accept_loss"], Needs::App(Role::AppAdmin), () => VolumeMove;
     /// Take a snapshot of a volume without stopping its jobs. Streams progress, then the snapshot.
     SNAPSHOT_CREATE: post "/apps/:app/volumes/:volume/snapshots", Needs::App(Role::AppDeploy), NewSnapshot => Lines<VolumeProgress>;
     /// Delete a snapshot.

@@ -30,4 +30,6 @@ pub mod router;
 pub mod sink_destination;
 pub mod upgrade;
 
-pub use host_api::{blobs, build, cell, datastore, discovery, host, keyring, logs, metrics, paths, scheduling, trust};
+pub use host_api::{
+    blobs, build, cell, datastore, discovery, host, keyring, logs, metrics, paths, scheduling, standbys, trust,
+};

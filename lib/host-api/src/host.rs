@@ -147,6 +147,9 @@ pub struct HostStatus {
     /// The memory of the platform's jobs on this host.
     #[serde(default)]
     pub system_memory: Vec<SystemMemory>,
+    /// The standbys of which it has the volumes or the copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub standbys: Vec<crate::standbys::StandbyReport>,
 }
 
 /// The memory of a system app's job.

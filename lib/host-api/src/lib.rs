@@ -18,4 +18,5 @@ pub mod objects;
 pub mod paths;
 pub mod scheduling;
 pub mod services;
+pub mod standbys;
 pub mod trust;

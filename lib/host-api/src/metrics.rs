@@ -81,6 +81,8 @@ pub struct HostSample {
     pub apps: BTreeMap<AppId, Tally>,
     /// The requests and the 5xx responses of each route.
     pub routes: BTreeMap<RouteId, (u64, u64)>,
+    /// The lag of each standby of this host's volumes in milliseconds, by app and volume. One without a copy counts from its start.
+    pub standby_lag_ms: BTreeMap<AppId, BTreeMap<String, u64>>,
 }
 
 /// The resource use of a machine.

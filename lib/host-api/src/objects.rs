@@ -68,4 +68,10 @@ pub struct VolumeMove {
     /// The time at which the move ended, in Unix milliseconds.
     #[serde(default)]
     pub ended_ms: u64,
+    /// The id of the standby on the target, if the volumes have one there. The move then only switches to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<String>,
+    /// Set if the source has failed, and the standby is promoted as it is: the time of its copy, in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promoted_copy_ms: Option<u64>,
 }

@@ -470,6 +470,9 @@ impl VolumeHome {
     /// The start of the reason for which a move holds it.
     pub const MOVING: &str = "its volume is moving";
 
+    /// The end of that reason if the volume's standby is promoted.
+    pub const PROMOTION: &str = "by the promotion of its standby";
+
     /// The record of a volume whose directory exists on `host`.
     #[must_use]
     pub fn on(host: HostId) -> VolumeHome {

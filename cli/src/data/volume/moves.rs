@@ -25,7 +25,7 @@ const DELAY_MAX: Duration = Duration::from_secs(120);
 pub(super) struct Move {
     /// The volume; the other volumes of its jobs move with it
     name: String,
-    /// Target host; default: the one with the most free space that can run the jobs
+    /// Target host; default: that of its standby, or else the one with the most free space that can run the jobs
     #[arg(long)]
     host: Option<String>,
     /// Start the move, and do not wait for it
@@ -47,9 +47,19 @@ pub(super) fn run(context: &Context, controller: &Client, app: &App, args: &Move
         ),
     }?;
     let record = if args.no_wait { started } else { follow(controller, app, &params, started)? };
-    let names = names(&record);
+    report(context, &record, args.cancel)
+}
+
+/// Print the outcome of a move, or its state.
+pub(super) fn report(context: &Context, record: &VolumeMove, is_cancelled: bool) -> Result<()> {
+    let names = names(record);
     let text = match (record.phase, &record.error) {
-        (MovePhase::Failed, _) if args.cancel => format!("Cancelled the move; {names} stays on {}", record.from),
+        (MovePhase::Complete, None) if record.promoted_copy_ms.is_some() => {
+            let time = os::clock::WallTime::from_unix_millis(record.promoted_copy_ms.unwrap_or(0));
+            let sequel = format!("if {} returns, its data becomes the snapshot before-promotion-NUMBER", record.from);
+            format!("Promoted the standby of {names} on {}, with the data of {time}; {sequel}", record.to)
+        }
+        (MovePhase::Failed, _) if is_cancelled => format!("Cancelled the move; {names} stays on {}", record.from),
         (MovePhase::Failed, Some(error)) => {
             return Err(
                 ApiError { message: format!("{names} did not move: {}", error.message), ..error.clone() }.into()
@@ -61,11 +71,11 @@ pub(super) fn run(context: &Context, controller: &Client, app: &App, args: &Move
             format!("Moved {names} to {}; its jobs were down for {downtime}", record.to)
         }
         (MovePhase::Complete, None) => format!("Moved {names} to {}", record.to),
-        _ if args.cancel => format!("The move of {names} is being cancelled"),
+        _ if is_cancelled => format!("The move of {names} is being cancelled"),
         _ => format!("{names} is moving to {}; `slipway volume` shows the progress", record.to),
     };
     if context.format == Format::Json {
-        return term::json(&record);
+        return term::json(record);
     }
     term::out(&text);
     Ok(())
@@ -77,6 +87,10 @@ fn names(record: &VolumeMove) -> String {
 
 /// One line about a running move.
 pub(super) fn progress(record: &VolumeMove) -> String {
+    if record.promoted_copy_ms.is_some() && record.error.is_none() {
+        let state = if record.phase == MovePhase::Starting { "starting its jobs" } else { "installing its copy" };
+        return format!("promoting the standby of {} on {}: {state}", names(record), record.to);
+    }
     let state = match (&record.error, record.phase) {
         (Some(error), _) => format!("delayed: {}; {}", error.told(), error.advice()),
         (None, MovePhase::Copying) if record.total_bytes == 0 => "preparing".to_owned(),
@@ -90,8 +104,13 @@ pub(super) fn progress(record: &VolumeMove) -> String {
 }
 
 /// Wait for a move to end, also across restarts of the controller.
-fn follow(controller: &Client, app: &App, params: &[&str], mut record: VolumeMove) -> Result<VolumeMove> {
+pub(super) fn follow(controller: &Client, app: &App, params: &[&str], mut record: VolumeMove) -> Result<VolumeMove> {
     let cancel = format!("`slipway volume move {} --cancel --app {}` cancels it", params[1], app.name);
+    let cancel = if record.promoted_copy_ms.is_some() {
+        format!("`slipway volume --app {}` shows it", app.name)
+    } else {
+        cancel
+    };
     let follower = Follower::new(format!("the move continues; {cancel}"));
     let mut healthy_at = os::clock::now();
     let mut reported = None;

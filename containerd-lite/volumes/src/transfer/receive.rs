@@ -20,7 +20,30 @@ use super::{Hello, Op, Reply, TransferError, Wire, failed, mirror};
 use crate::limits::{MOVE_BLOCK_BYTES, MOVE_SYNCED_FILES_MAX};
 
 /// Receive trees into `dir` until the source closes the connection. `host` names this host in errors.
-pub fn receive(mut wire: Wire, dir: &Path, host: &HostId) -> Result<(), TransferError> {
+pub fn receive(wire: Wire, dir: &Path, host: &HostId) -> Result<(), TransferError> {
+    receive_whole(wire, dir, host, &|| Ok(()))
+}
+
+/// The same, calling `install` when the source commits the synced copy.
+pub(crate) fn receive_whole(
+    wire: Wire,
+    dir: &Path,
+    host: &HostId,
+    install: &dyn Fn() -> Result<(), ApiError>,
+) -> Result<(), TransferError> {
+    let mut copy = Copy::open(dir)?;
+    serve(wire, dir, host, &mut |op, data| {
+        let is_commit = matches!(op, Op::Commit { .. });
+        copy.apply(op, data, dir)?;
+        if is_commit { install().map_err(TransferError::Refused) } else { Ok(()) }
+    })
+}
+
+/// The destination of changes, each with the bytes that follow it.
+type Sink<'a> = dyn FnMut(Op, &[u8]) -> Result<(), TransferError> + 'a;
+
+/// List the copy in `dir`, and pass the source's changes to `sink`.
+pub(super) fn serve(mut wire: Wire, dir: &Path, host: &HostId, sink: &mut Sink<'_>) -> Result<(), TransferError> {
     let reply = |result: Result<(), TransferError>| -> Reply {
         let error = |error: ApiError| ApiError { message: format!("{host}: {}", error.message), ..error };
         result.map_err(ApiError::from).map_err(error)
@@ -33,8 +56,6 @@ pub fn receive(mut wire: Wire, dir: &Path, host: &HostId) -> Result<(), Transfer
     wire.send(&state)?;
     state.clone().map_err(TransferError::Refused)?;
     mirror::list(tree::open(dir)?, hello.block_bytes, &mut wire)?;
-    // An earlier transfer may have left unsynced data.
-    let mut copy = Copy { top: tree::open(dir)?, below: Vec::new(), file: None, unsynced: None };
     let mut data = Vec::new();
     while let Some(op) = wire.read::<Op>()? {
         if let Op::Write { len, .. } | Op::Zero { len, .. } = op
@@ -46,9 +67,9 @@ pub fn receive(mut wire: Wire, dir: &Path, host: &HostId) -> Result<(), Transfer
             data.resize(usize::try_from(len).unwrap_or(0), 0);
             wire.input.read_exact(&mut data).map_err(TransferError::Connection)?;
         }
-        let wants_reply = matches!(op, Op::Check | Op::Sync);
+        let wants_reply = matches!(op, Op::Check | Op::Sync | Op::Commit { .. });
         // After a failure the changes are dropped until the source reads the reason.
-        state = state.and_then(|()| reply(copy.apply(op, &data, dir)));
+        state = state.and_then(|()| reply(sink(op, &data)));
         if wants_reply {
             wire.send(&state)?;
         }
@@ -74,7 +95,8 @@ fn check_fit(dir: &Path, total_bytes: u64) -> Result<(), TransferError> {
     Err(TransferError::Refused(ApiError { message, retryable: true, ..error.into() }))
 }
 
-struct Copy {
+/// Applies changes to a tree. Repeating a pass that was partly applied gives the same result.
+pub(super) struct Copy {
     top: Dir,
     /// The entered directories.
     below: Vec<(CString, Dir)>,
@@ -84,6 +106,16 @@ struct Copy {
 }
 
 impl Copy {
+    /// The first sync covers the whole file system, because an earlier transfer may have left unsynced data.
+    pub(super) fn open(dir: &Path) -> Result<Copy, TransferError> {
+        Ok(Copy { top: tree::open(dir)?, below: Vec::new(), file: None, unsynced: None })
+    }
+
+    /// Remove an entry, if it exists.
+    fn remove(&self, name: &CStr) -> Result<(), TransferError> {
+        tree::remove(self.dir(), plain(name)?).map_err(failed("remove", name))
+    }
+
     fn dir(&self) -> &Dir {
         self.below.last().map_or(&self.top, |(_, dir)| dir)
     }
@@ -93,16 +125,17 @@ impl Copy {
         Ok((name, file))
     }
 
-    fn apply(&mut self, op: Op, data: &[u8], path: &Path) -> Result<(), TransferError> {
+    pub(super) fn apply(&mut self, op: Op, data: &[u8], path: &Path) -> Result<(), TransferError> {
         match op {
             Op::Enter(name) => self.enter(name),
             Op::Leave(attributes) => {
                 let (name, dir) = self.below.pop().ok_or(TransferError::Protocol("no directory is open"))?;
                 attributes.apply(&dir).and_then(|()| self.changed(&dir)).map_err(failed("update", &name))
             }
-            Op::Remove(name) => tree::remove(self.dir(), plain(&name)?).map_err(failed("remove", &name)),
+            Op::Up => self.below.pop().map(drop).ok_or(TransferError::Protocol("no directory is open")),
+            Op::Remove(name) => self.remove(&name),
             Op::Open(name, len) => {
-                let file = self.open(&name, OFlag::O_RDWR | OFlag::O_CREAT)?;
+                let file = self.open_file(&name, OFlag::O_RDWR | OFlag::O_CREAT)?;
                 file.set_len(len).map_err(failed("resize", &name))?;
                 self.file = Some((name, file));
                 Ok(())
@@ -120,16 +153,19 @@ impl Copy {
                 attributes.apply(&file).and_then(|()| self.changed(&file)).map_err(failed("update", &name))
             }
             Op::Symlink(name, target, attributes) => {
+                self.remove(&name)?;
                 symlinkat(target.as_c_str(), self.dir(), plain(&name)?).map_err(failed("create", &name))?;
                 attributes.apply_to_symlink(self.dir(), &name).map_err(failed("update", &name))
             }
             Op::Fifo(name, attributes) => {
+                self.remove(&name)?;
                 mkfifoat(self.dir(), plain(&name)?, Mode::S_IRUSR).map_err(failed("create", &name))?;
-                attributes.apply(&self.open(&name, OFlag::O_RDONLY)?).map_err(failed("update", &name))
+                attributes.apply(&self.open_file(&name, OFlag::O_RDONLY)?).map_err(failed("update", &name))
             }
-            Op::Link(name, first) => self.link(&name, &first),
+            Op::Link(name, first) => self.remove(&name).and_then(|()| self.link(&name, &first)),
+            Op::Next => Ok(()),
             Op::Check => Ok(disk::check_tenant_reserve(path)?),
-            Op::Sync => self.sync(path).map_err(failed("sync", c".")),
+            Op::Sync | Op::Commit { .. } => self.sync(path).map_err(failed("sync", c".")),
         }
     }
 
@@ -143,7 +179,7 @@ impl Copy {
         Ok(())
     }
 
-    fn open(&self, name: &CStr, flags: OFlag) -> Result<File, TransferError> {
+    fn open_file(&self, name: &CStr, flags: OFlag) -> Result<File, TransferError> {
         let flags = flags | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
         let file = openat(self.dir(), plain(name)?, flags, Mode::S_IRUSR | Mode::S_IWUSR);
         file.map(File::from).map_err(failed("open", name))

@@ -5,6 +5,7 @@ use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
+use std::time::Duration;
 
 use data_dir::tree;
 use nix::dir::Dir;
@@ -14,9 +15,14 @@ use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
 use stdx::IntoTree as _;
 
 use super::blocks::{self, Blocks, Hash};
+use super::cut::{Cloned, Freeze, Purpose, Walked, clone_file};
 use super::mirror::{self, Entries, Kind, Known, Mirror, Version};
 use super::{Attributes, Hello, Op, TransferError, Wire, failed};
-use crate::limits::{MOVE_BLOCK_BYTES, MOVE_BLOCKS_WANTED, MOVE_MEMORY_SHARE, MOVE_STEP_BYTES, MOVE_XATTR_BYTES_MAX};
+use crate::limits::{
+    MOVE_BLOCK_BYTES, MOVE_BLOCKS_WANTED, MOVE_MEMORY_SHARE, MOVE_STEP_BYTES, MOVE_XATTR_BYTES_MAX,
+    STANDBY_CLONE_BYTES_MIN, STANDBY_CLONES_MAX, STANDBY_FREEZE_MAX, STANDBY_SPOOL_BYTES_MAX,
+};
+use crate::snapshots::Frozen;
 
 /// The unit in which runs of zeros become holes.
 const PAGE: [u8; 4096] = [0; 4096];
@@ -38,7 +44,9 @@ pub struct Sender {
     block_bytes: u64,
     mirror: Mirror,
     /// The limit of the model's size, in bytes.
-    pub(super) memory_bytes: u64,
+    pub(crate) memory_bytes: u64,
+    /// Whether a standby's cut can clone files.
+    pub(crate) has_reflinks: bool,
 }
 
 impl Sender {
@@ -49,7 +57,7 @@ impl Sender {
         wire.request(&Hello { block_bytes, total_bytes })?;
         let mirror = Mirror::read(&mut wire, &mut || progress(0))?;
         let memory_bytes = os::memory::total_bytes().unwrap_or(1 << 30) / MOVE_MEMORY_SHARE;
-        Ok(Sender { wire, block_bytes, mirror, memory_bytes })
+        Ok(Sender { wire, block_bytes, mirror, memory_bytes, has_reflinks: false })
     }
 
     /// Send all changes, and wait until the target has synced them. Entries that changed in the second `settled` or
@@ -60,20 +68,77 @@ impl Sender {
         settled: i64,
         progress: &mut Progress<'_>,
     ) -> Result<Sender, TransferError> {
+        self.walk((dir, roots), (Purpose::Move, settled), None, progress)?;
+        self.wire.request(&Op::Sync)?;
+        Ok(self)
+    }
+
+    /// Send a standby the changes so far, while the jobs run.
+    pub(crate) fn ahead(
+        &mut self,
+        trees: (&Path, &Roots),
+        settled: i64,
+        progress: &mut Progress<'_>,
+    ) -> Result<Walked, TransferError> {
+        let walked = self.walk(trees, (Purpose::Ahead, settled), None, progress)?;
+        self.wire.send(&Op::Next).map(|()| walked)
+    }
+
+    /// Send a standby the state in which `jobs` are frozen, if they need not stay so for too long. Otherwise they are thawed, and
+    /// the pass continues without being a cut.
+    pub(crate) fn cut(
+        &mut self,
+        trees: (&Path, &Roots),
+        settled: i64,
+        jobs: Box<dyn Frozen + '_>,
+        progress: &mut Progress<'_>,
+    ) -> Result<Walked, TransferError> {
+        let until = os::clock::now().after(STANDBY_FREEZE_MAX);
+        self.wire.spool = Some(Vec::new());
+        let walked = self.walk(trees, (Purpose::Cut, settled), Some(Freeze { jobs, until }), progress)?;
+        self.wire.send(&Op::Next).map(|()| walked)
+    }
+
+    /// Have the target make the passes so far its state of `age` ago.
+    pub(crate) fn commit(&mut self, age: Duration) -> Result<(), TransferError> {
+        self.wire.request(&Op::Commit { age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX) })
+    }
+
+    /// Fail if the target has.
+    pub(crate) fn check(&mut self) -> Result<(), TransferError> {
+        self.wire.request(&Op::Check)
+    }
+
+    fn walk(
+        &mut self,
+        (dir, roots): (&Path, &Roots),
+        (purpose, settled): (Purpose, i64),
+        freeze: Option<Freeze<'_>>,
+        progress: &mut Progress<'_>,
+    ) -> Result<Walked, TransferError> {
+        let began = os::clock::now();
         let before = std::mem::take(&mut self.mirror.dirs);
         let mut pass = Pass {
-            sender: &mut self,
+            sender: self,
             before,
             levels: Vec::new(),
             links: BTreeMap::new(),
             settled,
-            memory_bytes: 0,
             unchecked_bytes: 0,
             progress,
+            purpose,
+            dir,
+            freeze,
+            clones: Vec::new(),
+            waited: Duration::ZERO,
+            walked: Walked::default(),
         };
         pass.walk(tree::open(dir)?, roots)?;
-        self.wire.request(&Op::Sync)?;
-        Ok(self)
+        pass.walked.is_cut = pass.freeze.as_ref().is_some_and(|freeze| freeze.jobs.holds());
+        pass.walked.took = os::clock::now().since(began).saturating_sub(pass.waited);
+        pass.thaw()?;
+        std::mem::take(&mut pass.clones).into_iter().try_for_each(|clone| pass.send_clone(clone))?;
+        Ok(pass.walked)
     }
 }
 
@@ -96,19 +161,26 @@ struct FirstName {
     is_changed: bool,
 }
 
-struct Pass<'a, 'p> {
+struct Pass<'a, 'p, 'f> {
     sender: &'a mut Sender,
     before: BTreeMap<u64, Entries>,
     levels: Vec<Level>,
     /// By inode.
     links: BTreeMap<u64, FirstName>,
     settled: i64,
-    memory_bytes: u64,
     unchecked_bytes: u64,
     progress: &'a mut Progress<'p>,
+    purpose: Purpose,
+    /// The directory of the trees.
+    dir: &'a Path,
+    freeze: Option<Freeze<'f>>,
+    clones: Vec<Cloned>,
+    /// The time spent on work that a cut does not repeat.
+    waited: Duration,
+    walked: Walked,
 }
 
-impl Pass<'_, '_> {
+impl Pass<'_, '_, '_> {
     /// Iterative, because the tree's owner controls its depth and could overflow the stack.
     fn walk(&mut self, top: Dir, roots: &Roots) -> Result<(), TransferError> {
         self.push(top, CString::default(), 0, roots.keys().cloned().collect())?;
@@ -120,6 +192,7 @@ impl Pass<'_, '_> {
                 continue;
             };
             let known = level.before.remove(&name);
+            self.walked.entries += 1;
             let path = roots.get(&name).filter(|_| depth == 1).unwrap_or(&name);
             let stat = match fstatat(&level.dir, path.as_c_str(), AtFlags::AT_SYMLINK_NOFOLLOW) {
                 Ok(stat) => Some(stat),
@@ -169,6 +242,7 @@ impl Pass<'_, '_> {
     fn enter(&mut self) -> Result<(), TransferError> {
         for level in self.levels.iter_mut().filter(|level| !level.is_entered) {
             level.is_entered = true;
+            self.walked.has_changes = true;
             self.sender.wire.write(&Op::Enter(level.name.clone()))?;
         }
         Ok(())
@@ -176,18 +250,30 @@ impl Pass<'_, '_> {
 
     fn send(&mut self, op: &Op) -> Result<(), TransferError> {
         self.enter()?;
+        self.walked.has_changes = true;
         self.unchecked_bytes += PAGE.len() as u64;
         self.sender.wire.write(op)
     }
 
+    /// Let the jobs continue, and send the changes that were kept back.
+    fn thaw(&mut self) -> Result<(), TransferError> {
+        self.freeze = None;
+        let spool = self.sender.wire.spool.take().unwrap_or_default();
+        self.sender.wire.write_bytes(&spool)
+    }
+
     /// Count sent bytes and memory, and check the limits, the target and the caller.
     fn advance(&mut self, sent_bytes: u64, memory_bytes: u64) -> Result<(), TransferError> {
-        self.memory_bytes += memory_bytes;
-        if self.memory_bytes > self.sender.memory_bytes {
+        let is_spool_full = self.sender.wire.spool.as_ref().is_some_and(|spool| spool.len() > STANDBY_SPOOL_BYTES_MAX);
+        if is_spool_full || self.freeze.as_ref().is_some_and(|freeze| os::clock::now() >= freeze.until) {
+            self.thaw()?;
+        }
+        self.walked.memory_bytes += memory_bytes;
+        if self.walked.memory_bytes > self.sender.memory_bytes {
             return Err(TransferError::TooManyFiles(self.sender.memory_bytes));
         }
         self.unchecked_bytes += sent_bytes;
-        if self.unchecked_bytes >= MOVE_STEP_BYTES {
+        if self.unchecked_bytes >= MOVE_STEP_BYTES && self.sender.wire.spool.is_none() {
             self.unchecked_bytes = 0;
             self.sender.wire.request(&Op::Check)?;
         }
@@ -287,8 +373,66 @@ impl Pass<'_, '_> {
             before.map_or(Ok(()), |_| self.send(&Op::Remove(name.clone())))?;
             return Ok(None);
         };
-        let before = before.unwrap_or_default();
-        let blocks = Blocks { file: &file, len: stat.st_size.cast_unsigned(), block_bytes: self.sender.block_bytes };
+        let len = stat.st_size.cast_unsigned();
+        // A cut does not wait for the writeback that makes a version trustworthy.
+        let version = Version::of(&stat, self.settled).filter(|_| self.purpose != Purpose::Cut);
+        let is_cloned = self.sender.has_reflinks && len >= STANDBY_CLONE_BYTES_MIN;
+        let is_left_to_cut = self.purpose == Purpose::Ahead && is_cloned && version.is_none() && before.is_some();
+        if self.purpose == Purpose::Ahead && (version.is_some() || is_cloned) {
+            let began = os::clock::now();
+            crate::sys::start_writeback(&file).map_err(failed("sync", name))?;
+            self.waited += os::clock::now().since(began);
+        }
+        let clone = (is_cloned && self.freeze.is_some() && self.clones.len() < STANDBY_CLONES_MAX)
+            .then(|| clone_file(self.dir, &file));
+        let clone = clone.flatten();
+        if is_left_to_cut || clone.is_some() {
+            self.walked.has_changes = true;
+            if let Some(clone) = clone {
+                // Its other names need it to exist. Its length is set later, because the model has its present blocks.
+                if before.is_none() {
+                    self.send(&Op::Open(name.clone(), 0))?;
+                    self.send(&Op::Close(attributes(&file, name)?))?;
+                }
+                let path = self.levels[1..].iter().map(|level| level.name.clone()).collect();
+                let key = self.level().key;
+                self.clones.push(Cloned {
+                    path,
+                    key,
+                    name: name.clone(),
+                    file: clone,
+                    stat,
+                    attributes: attributes(&file, name)?,
+                });
+            }
+            return Ok(Some(Known { version: None, kind: Kind::File(before.unwrap_or_default().to_vec()) }));
+        }
+        if before.is_some() && self.walked.largest.as_ref().is_none_or(|(largest, _)| *largest < len) {
+            self.walked.largest = Some((len, name.clone()));
+        }
+        let after = self.content(name, (&file, len), before.unwrap_or_default())?;
+        self.send(&Op::Close(attributes(&file, name)?))?;
+        Ok(Some(Known { version, kind: Kind::File(after) }))
+    }
+
+    fn send_clone(&mut self, Cloned { path, key, name, file, stat, attributes }: Cloned) -> Result<(), TransferError> {
+        let known = self.sender.mirror.dirs.get_mut(&key).and_then(|entries| entries.remove(&name));
+        let Some(Known { kind: Kind::File(before), .. }) = known else { return Ok(()) };
+        path.iter().try_for_each(|dir| self.send(&Op::Enter(dir.clone())))?;
+        let after = self.content(&name, (&file, stat.st_size.cast_unsigned()), &before)?;
+        self.send(&Op::Close(attributes))?;
+        self.sender.mirror.dirs.entry(key).or_default().insert(name, Known { version: None, kind: Kind::File(after) });
+        path.iter().try_for_each(|_| self.send(&Op::Up))
+    }
+
+    /// Open a file on the target, and send the blocks that differ from `before`. Returns the blocks that it then has.
+    fn content(
+        &mut self,
+        name: &CString,
+        (file, len): (&File, u64),
+        before: &[(u64, Hash)],
+    ) -> Result<Vec<(u64, Hash)>, TransferError> {
+        let blocks = Blocks { file, len, block_bytes: self.sender.block_bytes };
         self.send(&Op::Open(name.clone(), blocks.len))?;
         let mut after: Vec<(u64, Hash)> = Vec::new();
         let mut buffer = Vec::new();
@@ -318,9 +462,8 @@ impl Pass<'_, '_> {
                 self.send(&Op::Zero { at, len })?;
             }
         }
-        self.send(&Op::Close(attributes(&file, name)?))?;
         after.shrink_to_fit();
-        Ok(Some(Known { version: Version::of(&stat, self.settled), kind: Kind::File(after) }))
+        Ok(after)
     }
 
     /// Send a block. Pages of zeros become holes, so that a sparse file does not grow.

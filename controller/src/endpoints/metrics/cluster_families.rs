@@ -50,6 +50,13 @@ pub(super) fn write(out: &mut Writer, cluster: &Cluster, samples: &Samples) {
             sampled.iter().filter_map(|(labels, sample)| Some((labels, sample.store.get(source)?))),
         );
     }
+    let lags = sampled.iter().flat_map(|(labels, sample)| {
+        let of_apps = sample.standby_lag_ms.iter().flat_map(|(app, lags)| lags.iter().map(move |lag| (app, lag)));
+        of_apps.map(|(app, (volume, lag_ms))| (labels.with("app_id", app).with("volume", volume), of_millis(*lag_ms)))
+    });
+    let lags = Vec::from_iter(lags);
+    let help = "Age of the standby's copy of a volume on this host.";
+    out.described("volume_standby_lag_seconds", help, lags.iter().map(|(labels, lag)| (labels, lag)));
     backups(out, cluster);
 }
 

@@ -66,6 +66,13 @@ pub(crate) fn cancel(controller: &Controller, call: &Call) -> Result<VolumeMove,
             let error = ApiError::new(Code::Conflict, format!("the move of volume {name} has ended"));
             return Err(error.hint("`slipway volume` shows its host"));
         }
+        if row.value.promoted_copy_ms.is_some() {
+            let error = ApiError::new(
+                Code::Conflict,
+                format!("the standby of volume {name} is being promoted, which cannot be cancelled"),
+            );
+            return Err(error.hint("`slipway volume` shows its progress"));
+        }
         if row.value.for_drain {
             let error =
                 Fault::HostDraining.error(format!("volume {name} moves because {} is draining", row.value.from));

@@ -19,7 +19,7 @@ use types::{ApiError, Code, Fault, HostId, SnapshotName, VolumeName};
 
 use super::from_job;
 use crate::changes::shared_volumes;
-use crate::changes::volume_moves::check_not_moving;
+use crate::changes::volume_moves::{self, check_not_moving};
 use crate::limits::{COPY_QUIET_MAX, SNAPSHOTS_MAX, STORAGE_WAIT, VOLUMES_MAX};
 use crate::records::audit;
 use crate::records::cluster::hosts;
@@ -102,6 +102,11 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Storage, ApiE
         }
     }
     let moves = VOLUME_MOVES.list(&controller.store, &[app.id.as_str()])?.0.into_iter().map(|row| row.value);
+    let standbys = volume_moves::with_siblings(&controller.store, &api::standbys::STANDBYS, &app.id)?
+        .into_iter()
+        .map(|row| row.value);
+    let standbys = standbys.filter(|standby| standby.volumes.iter().any(|volume| volume.is_of(&app.id)));
+    found.standbys = crate::changes::standbys::statuses(controller, standbys.collect())?;
     found.moves = moves.filter(|one| !one.phase.is_final()).collect();
     Ok(found)
 }

@@ -37,8 +37,13 @@ impl Surroundings {
             homes.extend(row);
         }
         // After the records: once they show the hold, no claim can be added.
-        let claims = claims(store, record, &record.from)?;
-        if hindrance.is_none() && record.phase.is_in_transit() {
+        let mut claims = claims(store, record, &record.from)?;
+        if record.promoted_copy_ms.is_some() {
+            let has_source = PRESENCE.get(store, &[record.from.as_str()])?.is_some();
+            // The jobs of an absent source are dead. Their claims only must not count as running when the hold ends.
+            claims.retain(|claim| has_source || (claim.stop.is_none() && claim.spec.lifecycle != Lifecycle::Batch));
+            hindrance = hindrance.or(promotion_hindrance(store, record, has_source)?);
+        } else if hindrance.is_none() && record.phase.is_in_transit() {
             hindrance = match cluster_hindrance(store, record)? {
                 None if record.phase == MovePhase::Copying => reason_to_wait(store, record, &claims)?,
                 found => found,
@@ -81,6 +86,21 @@ pub(super) fn jobs_are_up(store: &StoreClient, record: &VolumeMove) -> Result<bo
     Ok(up >= desired.min(record.jobs))
 }
 
+/// A promotion waits for a target that has gone, unless the source is back.
+fn promotion_hindrance(
+    store: &StoreClient,
+    record: &VolumeMove,
+    has_source: bool,
+) -> Result<Option<Hindrance>, ApiError> {
+    let id = [record.to.as_str()];
+    if PRESENCE.get(store, &id)?.is_some() || !record.phase.is_in_transit() {
+        return Ok(None);
+    }
+    let obstacle =
+        if has_source || HOSTS.get(store, &id)?.is_none() { Obstacle::Permanent } else { Obstacle::Transient };
+    Ok(Some((obstacle, Fault::HostAbsent.error(format!("host {} is unreachable", record.to)))))
+}
+
 fn cluster_hindrance(store: &StoreClient, record: &VolumeMove) -> Result<Option<Hindrance>, ApiError> {
     let permanent = |text: String| {
         Ok(Some((
@@ -88,6 +108,13 @@ fn cluster_hindrance(store: &StoreClient, record: &VolumeMove) -> Result<Option<
             ApiError::new(Code::Conflict, text).hint("`slipway volume move` starts another move"),
         )))
     };
+    // The standby is being installed with every write, so the source is not needed any more.
+    if record.standby.is_some()
+        && record.phase == MovePhase::Installing
+        && PRESENCE.get(store, &[record.to.as_str()])?.is_some()
+    {
+        return Ok(None);
+    }
     if record.cancelled {
         return permanent("the move was cancelled".to_owned());
     }

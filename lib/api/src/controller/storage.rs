@@ -27,6 +27,9 @@ pub struct Storage {
     /// Moves in progress.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub moves: Vec<VolumeMove>,
+    /// The standbys of its volumes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub standbys: Vec<crate::standbys::StandbyStatus>,
 }
 
 /// A request to create or restore a volume of an app.
@@ -54,4 +57,16 @@ pub struct NewVolumeMove {
     /// The target. Default: the host with the most free space among those that can run the volume's jobs.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_null")]
     pub host: String,
+}
+
+/// A change of a standby's settings. Missing fields keep their values.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct StandbySettings {
+    /// The host of the copy. Default: the one with the most free space among those that can run the volume's jobs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// The seconds of writes that an automatic promotion may lose, at least 20. With 0, the default, only a command promotes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_loss_s: Option<u32>,
 }

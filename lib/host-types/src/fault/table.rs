@@ -625,7 +625,11 @@ faults! {
         /// A datastore has fewer members than it should.
         DatastoreNoReplica = "datastore_no_replica", Unavailable,
             "A replica is down, is still copying data, or has no host.",
-            ["`slipway pg info` shows its members"];
+            ["`slipway pg info`, `slipway redis info` or `slipway mysql info` shows its members"];
+        /// A volume's standby is missing or too far behind.
+        StandbyBehind = "standby_behind", Unavailable,
+            "Its host is unreachable or full, no host can take it, or a large file changes faster than it can be compared.",
+            ["`slipway volume` shows the standby's lag and the reason"];
         /// A deployment makes no progress.
         DeploymentStuck = "deployment_stuck", DeployFailed,
             "Its timeout has passed without ending it: no controller runs, or its rollback cannot finish.",

@@ -1,0 +1,153 @@
+//! `volume standby` and `volume promote`.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use api::controller::{self as endpoints, StandbySettings};
+use api::standbys::{LEASE_TTL, Standby, StandbyStatus};
+use clap::Args;
+use os::clock::WallTime;
+use rpc::Client;
+use types::app::App;
+use types::{ApiError, Fault};
+
+use super::moves;
+use crate::support::context::Context;
+use crate::support::follow::Follower;
+use crate::support::input::Consent;
+use crate::support::term::{self, Format};
+
+/// Time for which the first copy may report an obstacle before the command stops waiting.
+const OBSTACLE_MAX: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Args)]
+pub(super) struct Set {
+    /// The volume; the other volumes of its jobs are copied with it
+    name: String,
+    /// Host of the copy; default: the one with the most free space that can run the jobs
+    #[arg(long)]
+    host: Option<String>,
+    /// Promote the copy automatically if that loses at most this much of the latest writes, such as 30s; at least 20s
+    #[arg(long, value_name = "DURATION")]
+    max_loss: Option<String>,
+    /// Promote it only by `volume promote`, which is the default
+    #[arg(long, conflicts_with = "max_loss")]
+    manual: bool,
+    /// Do not wait for the first copy
+    #[arg(long)]
+    no_wait: bool,
+    /// Remove the standby and its copy
+    #[arg(long, conflicts_with_all = ["host", "max_loss", "manual", "no_wait"])]
+    off: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Promote {
+    /// The volume
+    name: String,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+fn names(standby: &Standby) -> String {
+    Vec::from_iter(standby.volumes.iter().map(|volume| volume.within(&standby.app))).join(", ")
+}
+
+/// The lines about a standby in a listing.
+pub(super) fn describe(status: &StandbyStatus) -> Vec<String> {
+    let standby = &status.standby;
+    let promotion = match standby.max_loss_s {
+        Some(loss_s) => format!("it is promoted automatically within a loss of {loss_s} s"),
+        None => format!("`slipway volume promote {}` promotes it", standby.name()),
+    };
+    let level = if status.is_current() { "" } else { "warning: " };
+    let pause = Some(status.report.frozen_ms)
+        .filter(|ms| *ms > 0)
+        .map_or_else(String::new, |ms| format!("; the last copy paused its jobs for {ms} ms"));
+    let mut lines = vec![format!("{level}the standby of {} {}{pause}; {promotion}", names(standby), status.describe())];
+    lines.extend(standby.promoted.as_ref().map(|last| {
+        let [at, copy] = [last.at_ms, last.copy_ms].map(WallTime::from_unix_millis);
+        format!("{} left {} by a promotion at {at}, with the data of {copy}", names(standby), last.from)
+    }));
+    lines
+}
+
+fn status(follower: &Follower, controller: &Client, app: &App, name: &str) -> Result<Option<StandbyStatus>> {
+    let volume = super::full(&app.id, name)?;
+    let all = follower.poll(|| controller.call(&endpoints::STORAGE, &[app.id.as_str()], &()))?.standbys;
+    Ok(all.into_iter().find(|status| status.standby.volumes.contains(&volume)))
+}
+
+pub(super) fn set(context: &Context, controller: &Client, app: &App, args: &Set) -> Result<()> {
+    let params = [app.id.as_str(), args.name.as_str()];
+    let max_loss_s = args.max_loss.as_deref().map(types::units::seconds).transpose();
+    // The API takes 0 for no automatic promotion, and a user means no loss by it.
+    let max_loss_s =
+        max_loss_s.map_err(|error| ApiError::invalid("--max-loss", &error.to_string()))?.map(|loss_s| loss_s.max(1));
+    let standby = match args.off {
+        true => controller.call(&endpoints::STANDBY_DELETE, &params, &())?,
+        false => controller.call(
+            &endpoints::STANDBY_SET,
+            &params,
+            &StandbySettings { host: args.host.clone(), max_loss_s: max_loss_s.or(args.manual.then_some(0)) },
+        )?,
+    };
+    if !args.off {
+        term::note(
+            "warning: a host that loses the store's majority for 9 seconds stops the jobs of volumes with a standby",
+        );
+    }
+    let lines = match (args.off, args.no_wait) {
+        (true, _) => vec![format!("Removed the standby of {}", names(&standby))],
+        (_, true) => vec![format!("{} is being copied; `slipway volume` shows the progress", names(&standby))],
+        _ => describe(&await_copy(controller, app, &args.name)?),
+    };
+    if context.format == Format::Json {
+        return term::json(&standby);
+    }
+    lines.iter().for_each(|line| term::out(line));
+    Ok(())
+}
+
+fn await_copy(controller: &Client, app: &App, name: &str) -> Result<StandbyStatus> {
+    let follower = Follower::new(format!("the copy continues; `slipway volume --app {}` shows its progress", app.name));
+    let mut healthy_at = os::clock::now();
+    loop {
+        let status = status(&follower, controller, app, name)?
+            .ok_or_else(|| Fault::Conflict.error("the standby was removed meanwhile"))?;
+        if status.report.lag_ms.is_some() {
+            term::passing_ends();
+            return Ok(status);
+        }
+        if status.has_source && status.has_target && status.report.error.is_none() {
+            healthy_at = os::clock::now();
+        } else if os::clock::now().since(healthy_at) > OBSTACLE_MAX {
+            term::passing_ends();
+            let error = Fault::StandbyBehind.error(format!("the standby of {name} {}", status.describe()));
+            return Err(error
+                .hint(format!("it keeps trying; `slipway volume standby {name} --off` removes it"))
+                .into());
+        }
+        term::passing(&format!("       the standby {}", status.describe()), follower.elapsed());
+    }
+}
+
+pub(super) fn promote(context: &Context, controller: &Client, app: &App, args: &Promote) -> Result<()> {
+    let params = [app.id.as_str(), args.name.as_str()];
+    let started = match controller.call(&endpoints::STANDBY_PROMOTE, &params, &()).map_err(ApiError::from) {
+        Err(error) if error.fault() == Fault::VolumeElsewhere => {
+            term::note(&error.message);
+            args.consent.confirm(&format!("giving up the latest writes to volume {}", args.name), &args.name)?;
+            let until = os::clock::now().after(3 * LEASE_TTL);
+            loop {
+                match controller.call_query(&endpoints::STANDBY_PROMOTE, &params, &[("accept_loss", "1")], &()) {
+                    // The old host's lease has not expired yet.
+                    Err(error) if error.is_retryable() && os::clock::now() < until => os::clock::pause(LEASE_TTL / 20),
+                    started => break started?,
+                }
+            }
+        }
+        started => started?,
+    };
+    moves::report(context, &moves::follow(controller, app, &params, started)?, false)
+}

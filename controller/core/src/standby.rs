@@ -1,0 +1,119 @@
+//! Decides when a volume's standby is promoted, and when its copy gets another host.
+//!
+//! Invariant: a promotion begins only when no job can be running on the source: its lease on volumes has expired, or it reports that
+//! it has lost their directory.
+
+use core::time::Duration;
+
+use crate::datastore::REPLACE_AFTER;
+
+/// The state of the host that has the volumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// It is present.
+    Up,
+    /// It is absent, and may still run their jobs.
+    Silent,
+    /// It cannot be running their jobs.
+    Fenced {
+        /// The time since this controller first saw that.
+        since: Duration,
+    },
+}
+
+/// The state of the host that has the copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// There is none, or it is draining or was removed.
+    None,
+    /// It has been absent for this time.
+    Absent(Duration),
+    /// It is present.
+    Up,
+}
+
+/// The state of a standby and of its surroundings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Observed {
+    /// The host of the volumes.
+    pub source: Source,
+    /// The host of the copy.
+    pub target: Target,
+    /// Whether a move or a promotion has its volumes.
+    pub is_moving: bool,
+    /// Whether a loss was accepted.
+    pub is_automatic: bool,
+    /// The time for which a fenced source is still waited for, as the rest of its host timeout.
+    pub grace: Duration,
+}
+
+/// The next action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Nothing.
+    Wait,
+    /// Choose a host for the copy.
+    Place,
+    /// Promote the copy, if its [`loss`] was accepted.
+    Promote,
+}
+
+/// Choose the next step.
+#[must_use]
+pub fn next(observed: &Observed) -> Step {
+    match (observed.source, observed.target) {
+        (Source::Fenced { since }, Target::Up) if observed.is_automatic && since >= observed.grace => Step::Promote,
+        // Without its source, a copy on an absent host may be the last one.
+        (Source::Up, Target::None) if !observed.is_moving => Step::Place,
+        (Source::Up, Target::Absent(time)) if !observed.is_moving && time >= REPLACE_AFTER => Step::Place,
+        _ => Step::Wait,
+    }
+}
+
+/// The longest stretch of writes that a copy of this age can lack. Jobs may have run until the source was fenced.
+#[must_use]
+pub fn loss(age: Duration, fenced_since: Duration) -> Duration {
+    age.saturating_sub(fenced_since)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn only_a_fenced_source_is_replaced_and_only_a_live_one_gets_a_new_copy() {
+        for source in
+            [Source::Up, Source::Silent, Source::Fenced { since: SECOND }, Source::Fenced { since: 60 * SECOND }]
+        {
+            for target in [Target::None, Target::Absent(SECOND), Target::Absent(REPLACE_AFTER), Target::Up] {
+                for flags in 0..4 {
+                    let observed = Observed {
+                        source,
+                        target,
+                        is_moving: flags & 1 == 1,
+                        is_automatic: flags & 2 == 2,
+                        grace: 30 * SECOND,
+                    };
+                    let promotes = source == Source::Fenced { since: 60 * SECOND }
+                        && target == Target::Up
+                        && observed.is_automatic;
+                    let places = source == Source::Up
+                        && !observed.is_moving
+                        && [Target::None, Target::Absent(REPLACE_AFTER)].contains(&target);
+                    assert_eq!(
+                        [Step::Promote, Step::Place].map(|step| next(&observed) == step),
+                        [promotes, places],
+                        "{observed:?}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn waiting_for_a_fenced_source_adds_no_loss() {
+        assert_eq!([0, 300].map(|waited| loss((14 + waited) * SECOND, waited * SECOND)), [14 * SECOND; 2]);
+    }
+}

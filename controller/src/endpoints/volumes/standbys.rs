@@ -1,0 +1,177 @@
+//! Standbys of an app's volumes.
+
+use api::cell::{PRESENCE, VOLUMES};
+use api::controller::{StandbySettings, VolumeMove};
+use api::standbys::{LOSS_S_MIN, STANDBYS, Standby};
+use rpc_server::serve::Call;
+use store_client::table::Row;
+use types::app::App;
+use types::{ApiError, Code, Fault};
+
+use super::storage::full;
+use crate::changes::{standbys, volume_moves};
+use crate::records::change::{Change, json};
+use crate::records::cluster::hosts;
+use crate::records::jobs::template;
+use crate::records::state::Controller;
+
+fn find(controller: &Controller, app: &App, name: &str) -> Result<Row<Standby>, ApiError> {
+    standbys::of_volume(&controller.store, &app.id, &full(app, name)?)?.ok_or_else(|| {
+        ApiError::new(Code::NotFound, format!("volume {name} has no standby"))
+            .hint(format!("`slipway volume standby {name}` adds one"))
+    })
+}
+
+/// The record of a standby that has no host yet.
+fn draft(controller: &Controller, app: &App, name: &str) -> Result<Standby, ApiError> {
+    let store = &controller.store;
+    let volume = full(app, name)?;
+    let home = VOLUMES.get(store, &[volume.as_str()])?.ok_or_else(|| super::missing(name))?.value;
+    if let Some(kind) = app.datastore() {
+        let error = Fault::PartOfPlatform.error(format!("{} has a replication of its own", app.name));
+        return Err(error.hint(format!("`slipway {} set plan=standard` turns it on", kind.engine().command)));
+    }
+    if template::is_system(app) || home.is_disposable(volume.as_str()) {
+        let error = ApiError::new(Code::Conflict, format!("each host has a volume {name} of its own"));
+        return Err(error.hint("it needs no standby: another host creates one when a job mounts it"));
+    }
+    hosts::need_failover(store, "standby volumes")?;
+    let volumes = volume_moves::group(store, &app.id, &volume, &home.host)?;
+    volume_moves::check_home(&volume_moves::draft(&app.id, Vec::new(), &home.host), &volume, Some(&home))?;
+    let id = os::entropy::uuid();
+    Ok(Standby {
+        id,
+        app: app.id.clone(),
+        volumes,
+        from: home.host,
+        to: None,
+        preferred_host: None,
+        max_loss_s: None,
+        epoch: 0,
+        problem: None,
+        promoted: None,
+    })
+}
+
+/// `PUT /apps/:app/volumes/:volume/standby`
+pub(crate) fn set(controller: &Controller, call: &Call, settings: &StandbySettings) -> Result<Standby, ApiError> {
+    let store = &controller.store;
+    let app = controller.app(call.param(0))?.value;
+    let name = call.param(1);
+    if settings.max_loss_s.is_some_and(|loss_s| (1..LOSS_S_MIN).contains(&loss_s)) {
+        let error = ApiError::invalid("the accepted loss", &format!("must be at least {LOSS_S_MIN} seconds"));
+        return Err(
+            error.hint("a host that is cut off runs its jobs for up to 10 seconds, and the copy is a few seconds old")
+        );
+    }
+    let existing = |volumes: &[types::VolumeName]| {
+        let found = volumes.iter().map(|volume| standbys::of_volume(store, &app.id, volume));
+        found.filter_map(Result::transpose).next().transpose()
+    };
+    let new = if existing(&[full(&app, name)?])?.is_some() {
+        find(controller, &app, name)?.value
+    } else {
+        draft(controller, &app, name)?
+    };
+    let row = existing(&new.volumes)?;
+    let mut standby = row.as_ref().map_or(new, |row| row.value.clone());
+    standby.max_loss_s = settings.max_loss_s.or(standby.max_loss_s).filter(|loss_s| *loss_s > 0);
+    let wanted = settings.host.as_deref();
+    if wanted == Some(standby.from.as_str()) {
+        return Err(
+            ApiError::invalid("host", &format!("{} has the volume itself", standby.from)).hint("choose another host")
+        );
+    }
+    let is_placed = standby.to.as_ref().is_some_and(|to| wanted.is_none_or(|wanted| wanted == to.as_str()));
+    if !is_placed {
+        if PRESENCE.get(store, &[standby.from.as_str()])?.is_none() {
+            return Err(Fault::HostAbsent
+                .error(format!("volume {name} cannot be copied from {}, which is unreachable", standby.from)));
+        }
+        let draft = volume_moves::draft(&standby.app, standby.volumes.clone(), &standby.from);
+        standby = Standby {
+            to: Some(volume_moves::target(controller, &draft, wanted)?),
+            epoch: standby.epoch + 1,
+            problem: None,
+            ..standby
+        };
+    }
+    standby.preferred_host = wanted.and(standby.to.clone()).or(standby.preferred_host);
+    controller.writer.commit(call, || {
+        if !is_placed {
+            volume_moves::check_not_moving(store, &app.id, &standby.volumes[0])?;
+        }
+        if existing(&standby.volumes)?.map(|now| now.revision) != row.as_ref().map(|row| row.revision) {
+            return Err(ApiError::retryable(Code::Conflict, "the standby has changed meanwhile").hint("try again"));
+        }
+        Ok((
+            standbys::put(Change::new(), row.as_ref(), &standby).tell(
+                Some(&app.id),
+                "volume_standby",
+                name,
+                json(&standby),
+            ),
+            (),
+        ))
+    })?;
+    Ok(standby)
+}
+
+/// `DELETE /apps/:app/volumes/:volume/standby`
+pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Standby, ApiError> {
+    let store = &controller.store;
+    let app = controller.app(call.param(0))?.value;
+    let name = call.param(1);
+    let deleted = controller.writer.commit(call, || {
+        let row = find(controller, &app, name)?;
+        let standby = row.value;
+        volume_moves::check_not_moving(store, &app.id, &standby.volumes[0])?;
+        if PRESENCE.get(store, &[standby.from.as_str()])?.is_none() || standbys::has_lost_directory(store, &standby)? {
+            let error = Fault::Conflict.error(format!("the standby may be the last copy of volume {name}"));
+            return Err(error.hint(format!("wait for {}, or first `slipway volume promote {name}`", standby.from)));
+        }
+        let key = STANDBYS.key(&[&row.id]);
+        let change = Change::new().with(|txn| txn.if_unchanged(&key, row.revision).delete(&key));
+        Ok((change.tell(Some(&app.id), "volume_standby_deletion", name, json(&standby)), standby))
+    });
+    Ok(deleted?.0)
+}
+
+/// `POST /apps/:app/volumes/:volume/promote`
+pub(crate) fn promote(controller: &Controller, call: &Call) -> Result<VolumeMove, ApiError> {
+    let store = &controller.store;
+    let app = controller.app(call.param(0))?.value;
+    let name = call.param(1);
+    let row = find(controller, &app, name)?;
+    let standby = &row.value;
+    let running = volume_moves::of_volume(store, &app.id, &standby.volumes[0])?
+        .map(|row| row.value)
+        .filter(|one| one.phase.is_in_transit());
+    let has_source =
+        PRESENCE.get(store, &[standby.from.as_str()])?.is_some() && !standbys::has_lost_directory(store, standby)?;
+    // A repeated request follows the move.
+    if let Some(running) = running.filter(|one| one.promoted_copy_ms.is_some() || (has_source && one.standby.is_some()))
+    {
+        return Ok(running);
+    }
+    let age = standbys::age(controller, standby);
+    if has_source {
+        let to = standby
+            .to
+            .as_ref()
+            .ok_or_else(|| age.err().unwrap_or_else(|| Fault::StandbyBehind.error("the standby has no host")))?;
+        let draft = volume_moves::draft(&standby.app, standby.volumes.clone(), &standby.from);
+        return volume_moves::start(controller, call.into(), &draft, Some(to.as_str()));
+    }
+    let age = age?;
+    if !call.flag("accept_loss") {
+        let time = os::clock::WallTime::from_unix_millis(
+            os::clock::wall().unix_millis().saturating_sub(age.as_secs() * 1_000),
+        );
+        let text =
+            format!("volume {name} cannot be read on {}, and its standby lacks the writes after {time}", standby.from);
+        let error = ApiError { retryable: false, ..Fault::VolumeElsewhere.error(text) };
+        return Err(error.hint(format!("`slipway volume promote {name} --yes` accepts that")));
+    }
+    standbys::promote(controller, call.into(), &row, age)
+}

@@ -1,0 +1,247 @@
+//! Executes the steps of [`controller_core::standby`]. Promotions have a thread of their own, so that no slow host delays them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::cell::{HOSTS, PRESENCE, VOLUMES};
+use api::host::{JobLayers, LAYERS_FETCH};
+use api::standbys::{LEASE_TTL, STANDBYS, Standby, VOLUME_LEASES};
+use controller_core::standby::{Observed, Source, Step, Target, loss, next};
+use stdx::Instant;
+use store_client::StoreClient;
+use store_client::table::Row;
+use types::host::HostState;
+use types::{ApiError, HostId};
+
+use crate::changes::{standbys, volume_moves};
+use crate::records::change::{By, Change};
+use crate::records::cluster::hosts;
+use crate::records::state::Controller;
+
+const PROMOTE_EVERY: Duration = Duration::from_millis(500);
+const TEND_EVERY: Duration = Duration::from_secs(2);
+
+/// Standbys whose volumes and layers are checked in one round.
+const TENDED_MAX: usize = 5;
+
+/// The time for which a round waits for a host to fetch layers. The host continues by itself.
+const FETCH_WAIT: Duration = Duration::from_secs(1);
+
+/// The times at which this controller first saw a condition that still holds.
+#[derive(Default)]
+struct Since {
+    before: BTreeMap<String, Instant>,
+    now: BTreeMap<String, Instant>,
+}
+
+impl Since {
+    fn of(&mut self, subject: &str) -> Duration {
+        let now = os::clock::now();
+        now.since(*self.now.entry(subject.to_owned()).or_insert(self.before.get(subject).copied().unwrap_or(now)))
+    }
+}
+
+/// Run `round` on all standbys at an interval, until the term ends.
+fn repeat(
+    controller: &Controller,
+    interval: Duration,
+    mut round: impl FnMut(&[Row<Standby>], &mut Since) -> Result<(), ApiError>,
+) {
+    let mut since = Since::default();
+    let mut wait = Duration::ZERO;
+    while !controller.shutdown.wait_for(wait) {
+        let rows = STANDBYS.select(&controller.store, Some).map_err(ApiError::from);
+        let is_idle = rows.as_ref().is_ok_and(Vec::is_empty);
+        wait = if is_idle { TEND_EVERY } else { interval };
+        match rows.and_then(|rows| if is_idle { Ok(()) } else { round(&rows, &mut since) }) {
+            Ok(()) => since.before = std::mem::take(&mut since.now),
+            Err(error) => log::warn!(error:% = error; "standbys not checked; retrying"),
+        }
+    }
+}
+
+fn present_hosts(store: &StoreClient) -> Result<Vec<HostId>, ApiError> {
+    Ok(PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.value.host).collect())
+}
+
+/// Store a changed record. One that has changed since it was read is left for the next round.
+fn update(controller: &Controller, row: &Row<Standby>, standby: Option<&Standby>) -> Result<(), ApiError> {
+    let key = STANDBYS.key(&[&row.id]);
+    let updated = controller.writer.commit(By::Platform, || {
+        let change = match standby {
+            _ if standby == Some(&row.value)
+                || controller.store.get(&key)?.is_none_or(|now| now.revision != row.revision) =>
+            {
+                Change::new()
+            }
+            Some(standby) if standby.epoch == row.value.epoch => standbys::put(Change::new(), Some(row), standby),
+            // A move relies on the epoch.
+            _ if is_moving(&controller.store, &row.value)? => Change::new(),
+            Some(standby) => standbys::put(Change::new(), Some(row), standby),
+            None => Change::new().with(|txn| txn.if_unchanged(&key, row.revision).delete(&key)),
+        };
+        Ok((change, ()))
+    });
+    updated.map(drop)
+}
+
+fn is_moving(store: &StoreClient, standby: &Standby) -> Result<bool, ApiError> {
+    Ok(volume_moves::of_volume(store, &standby.app, &standby.volumes[0])?
+        .is_some_and(|row| row.value.phase.is_in_transit()))
+}
+
+/// Promote the standbys whose source has failed, within the loss that was accepted.
+pub(crate) fn promote(controller: &Controller) {
+    let store = &controller.store;
+    repeat(controller, PROMOTE_EVERY, |rows, since| {
+        let present = present_hosts(store)?;
+        let mut outcome = Ok(());
+        for row in rows.iter().filter(|row| row.value.max_loss_s.is_some() && !present.contains(&row.value.from)) {
+            let standby = &row.value;
+            let is_fenced = VOLUME_LEASES.get(store, &[standby.from.as_str()])?.is_none();
+            let fenced = is_fenced.then(|| since.of(standby.from.as_str()));
+            let timeout_s = api::cell::host_timeout_s(store, standby.app.as_str())?.unwrap_or(0);
+            let observed = Observed {
+                source: fenced.map_or(Source::Silent, |since| Source::Fenced { since }),
+                target: if standby.to.as_ref().is_some_and(|to| present.contains(to)) {
+                    Target::Up
+                } else {
+                    Target::None
+                },
+                is_moving: false,
+                is_automatic: true,
+                grace: Duration::from_secs(timeout_s.into()).saturating_sub(LEASE_TTL),
+            };
+            if next(&observed) == Step::Promote {
+                outcome = outcome.and(promote_one(controller, row, since));
+            }
+        }
+        outcome
+    });
+}
+
+fn promote_one(controller: &Controller, row: &Row<Standby>, since: &mut Since) -> Result<(), ApiError> {
+    let standby = &row.value;
+    let accepted = Duration::from_secs(standby.max_loss_s.unwrap_or(0).into());
+    let problem = match standbys::age(controller, standby) {
+        Ok(age) => match loss(age, since.of(standby.from.as_str())) {
+            lost if lost <= accepted => match standbys::promote(controller, By::Platform, row, age) {
+                Err(error) if !error.retryable => error.message,
+                _ => return Ok(()),
+            },
+            _ => format!("it may lack more than the {} s of writes that were accepted", accepted.as_secs()),
+        },
+        Err(error) if error.retryable => return Err(error),
+        Err(_) => "it has no complete copy of all the volumes of its jobs".to_owned(),
+    };
+    update(
+        controller,
+        row,
+        Some(&Standby { problem: Some(format!("not promoted automatically, because {problem}")), ..standby.clone() }),
+    )
+}
+
+/// Give each standby a host, the current volumes of its jobs, and their layers.
+pub(crate) fn tend(controller: &Controller) {
+    let store = &controller.store;
+    let mut first = 0;
+    repeat(controller, TEND_EVERY, |rows, since| {
+        let present = present_hosts(store)?;
+        let hosts = HOSTS.list(store, &[])?.0;
+        first = (first + TENDED_MAX) % rows.len();
+        let mut outcome = Ok(());
+        for (at, row) in rows.iter().enumerate() {
+            let standby = &row.value;
+            let host = hosts.iter().map(|row| &row.value).find(|host| Some(&host.id) == standby.to.as_ref());
+            let target = match host.filter(|host| host.state != HostState::Draining || host.restarting) {
+                Some(host) if present.contains(&host.id) => Target::Up,
+                Some(host) => Target::Absent(since.of(host.id.as_str())),
+                None => Target::None,
+            };
+            let source = if present.contains(&standby.from) { Source::Up } else { Source::Silent };
+            // `update` looks for a move, and only if there is a change.
+            let observed = Observed { source, target, is_moving: false, is_automatic: false, grace: Duration::ZERO };
+            if next(&observed) == Step::Place {
+                outcome = outcome.and(place(controller, row));
+            }
+            if (at + rows.len() - first) % rows.len() < TENDED_MAX {
+                outcome = outcome.and(regroup(controller, row, rows, &observed));
+            }
+        }
+        outcome
+    });
+}
+
+fn place(controller: &Controller, row: &Row<Standby>) -> Result<(), ApiError> {
+    let standby = &row.value;
+    // The copy is all that is left of a volume that has lost its directory.
+    if standby.to.is_some() && standbys::has_lost_directory(&controller.store, standby)? {
+        return Ok(());
+    }
+    let draft = volume_moves::draft(&standby.app, standby.volumes.clone(), &standby.from);
+    let preferred = standby
+        .preferred_host
+        .as_ref()
+        .and_then(|host| volume_moves::target(controller, &draft, Some(host.as_str())).ok());
+    let placed = match preferred.map_or_else(|| volume_moves::target(controller, &draft, None), Ok) {
+        Ok(to) => Standby { to: Some(to), epoch: standby.epoch + 1, problem: None, ..standby.clone() },
+        Err(error) if error.retryable => return Err(error),
+        // A copy on a draining or absent host is better than none.
+        Err(error) => Standby { problem: Some(error.message), ..standby.clone() },
+    };
+    update(controller, row, Some(&placed))
+}
+
+fn regroup(
+    controller: &Controller,
+    row: &Row<Standby>,
+    all: &[Row<Standby>],
+    observed: &Observed,
+) -> Result<(), ApiError> {
+    let store = &controller.store;
+    let mut standby = row.value.clone();
+    let mut first = None;
+    for volume in &standby.volumes {
+        let home = VOLUMES.get(store, &[volume.as_str()])?.filter(|home| !home.value.unwanted);
+        first = first.or(home.map(|home| (volume.clone(), home.value.host)));
+    }
+    let Some((first, host)) = first else { return update(controller, row, None) };
+    if observed.source != Source::Up && host == standby.from {
+        return Ok(());
+    }
+    // A volume stays in the copy when a job no longer mounts it. A restore from a backup may have put it on another host.
+    let mut volumes = Vec::new();
+    for volume in standby.volumes.iter().cloned().chain(volume_moves::group(store, &standby.app, &first, &host)?) {
+        let home = VOLUMES.get(store, &[volume.as_str()])?.map(|home| home.value);
+        if !volumes.contains(&volume)
+            && home.is_some_and(|home| home.host == host && !home.is_disposable(volume.as_str()))
+        {
+            volumes.push(volume);
+        }
+    }
+    let shares =
+        |other: &&Row<Standby>| other.id != row.id && other.value.volumes.iter().any(|volume| volumes.contains(volume));
+    if let Some(other) = all.iter().find(shares) {
+        // A job has tied two standbys together. The older one takes the volumes of both, once the other is gone.
+        return if other.created < row.created { update(controller, row, None) } else { Ok(()) };
+    }
+    if volumes != standby.volumes || host != standby.from {
+        standby = Standby {
+            volumes,
+            to: standby.to.filter(|to| *to != host),
+            from: host,
+            epoch: standby.epoch + 1,
+            ..standby
+        };
+    }
+    if let Some(to) = standby.to.clone().filter(|_| observed.target == Target::Up) {
+        standby.problem = None;
+        let draft = volume_moves::draft(&standby.app, standby.volumes.clone(), &standby.from);
+        for process in volume_moves::processes(store, &draft)? {
+            let job = JobLayers { layers: process.template.spec.layers, form: process.template.spec.layer_form };
+            // Without them, the jobs only take longer to start there.
+            let _ = hosts::client(controller, &to).timeout(Some(FETCH_WAIT)).call(&LAYERS_FETCH, &[], &job);
+        }
+    }
+    update(controller, row, Some(&standby))
+}
