@@ -125,6 +125,9 @@ pub(crate) struct Router {
     /// Proxies whose forwarding headers are trusted
     #[arg(long, hide = true, env = "SLIPWAY_TRUSTED_PROXIES", value_delimiter = ',', value_name = "ADDRESSES")]
     trusted_proxies: Vec<String>,
+    /// Further forwarding headers that those proxies set
+    #[arg(long, hide = true, env = "SLIPWAY_TRUSTED_HEADERS", value_delimiter = ',', value_name = "NAMES")]
+    trusted_headers: Vec<String>,
     /// Load balancers that use the PROXY protocol
     #[arg(long, hide = true, env = "SLIPWAY_PROXY_PROTOCOL_FROM", value_delimiter = ',', value_name = "ADDRESSES")]
     proxy_protocol_from: Vec<String>,
@@ -263,6 +266,7 @@ fn router(args: Router) -> Result<()> {
         workers: 0,
         settings: router::Settings {
             proxies: config::proxies(&args.trusted_proxies)?,
+            trusted_headers: args.trusted_headers,
             balancers: config::proxies(&args.proxy_protocol_from)?,
             ..router::Settings::STANDARD
         },

@@ -28,6 +28,8 @@ pub struct Options {
     pub address: IpAddr,
     /// All addresses of this host.
     pub addresses: Vec<IpAddr>,
+    /// The addresses at which visitors reach this host.
+    pub public_addresses: Vec<IpAddr>,
     /// The port of the TLS gateway for other hosts. Without one, they cannot reach this host.
     pub door: Option<u16>,
     /// The directory of all persistent state.

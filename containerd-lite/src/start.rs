@@ -275,6 +275,7 @@ fn host_record(options: &Options, known: Option<Host>) -> Host {
         tags,
         address: options.address.to_string(),
         addresses: options.addresses.iter().map(ToString::to_string).collect(),
+        public_addresses: options.public_addresses.iter().map(ToString::to_string).collect(),
         port: options.door,
         subnet: match (&options.net, options.door) {
             (Some(net), Some(_)) => net.subnet().to_string(),

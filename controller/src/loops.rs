@@ -3,6 +3,7 @@
 //! This layer imports `records`, `changes` and `operations`, and nothing from `endpoints`.
 
 mod autoscale;
+mod blocked;
 mod datastores;
 pub(crate) mod deployer;
 mod drains;

@@ -10,6 +10,7 @@
 //! - [`serve()`]: the API, also for programs that the platform does not run. [`backend`]: other service registries; [`render`]:
 //!   files generated from services and kept up to date.
 //! - [`Resolver`]: DNS for `*.internal` on the bridge's address, over UDP and TCP; other names go to the host's resolvers.
+//! - [`resolver::NameServer`]: DNS for the cluster's public domains.
 //!
 //! ```text
 //!  job --probe--> checks --Healthy--> host --register--> store --watch--> View --> Resolver --> jobs

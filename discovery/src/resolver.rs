@@ -10,7 +10,9 @@ use crate::core::upstream::search_line;
 use crate::watch::View;
 
 mod aliases;
+pub mod delegation;
 mod forward;
+mod public;
 mod sockets;
 mod stub;
 mod tcp;
@@ -18,6 +20,7 @@ mod udp;
 mod upstreams;
 
 pub use aliases::Aliases;
+pub use public::NameServer;
 pub use sockets::Sockets;
 pub use stub::lookup;
 use upstreams::Upstreams;

@@ -261,6 +261,7 @@ fn https_port(config: &Config) -> Option<(String, String)> {
 fn in_front(config: &Config) -> impl Iterator<Item = (String, String)> {
     let lists = [
         ("SLIPWAY_TRUSTED_PROXIES", &config.trusted_proxies),
+        ("SLIPWAY_TRUSTED_HEADERS", &config.trusted_headers),
         ("SLIPWAY_PROXY_PROTOCOL_FROM", &config.proxy_protocol_from),
     ];
     lists.into_iter().filter(|(_, ranges)| !ranges.is_empty()).map(|(name, ranges)| (name.to_owned(), ranges.join(",")))

@@ -50,6 +50,9 @@ pub struct Raw {
     /// Addresses or ranges of proxies whose forwarding headers the router trusts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub trusted_proxies: Vec<String>,
+    /// The `X-Forwarded-*` headers that those proxies set, besides `-For` and `-Proto`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub trusted_headers: Vec<String>,
     /// Addresses or ranges of load balancers that use the PROXY protocol.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub proxy_protocol_from: Vec<String>,
@@ -85,6 +88,7 @@ pub struct Config {
     pub https_port: Option<u16>,
     pub ssh_port: u16,
     pub trusted_proxies: Vec<String>,
+    pub trusted_headers: Vec<String>,
     pub proxy_protocol_from: Vec<String>,
     pub subnet: Subnet,
     pub instance: String,
@@ -154,6 +158,7 @@ impl Raw {
             ssh_port: raw.ssh_port.unwrap_or_default(),
             no_dashboard: raw.no_dashboard,
             trusted_proxies: raw.trusted_proxies,
+            trusted_headers: raw.trusted_headers,
             proxy_protocol_from: raw.proxy_protocol_from,
             subnet: Subnet::parse(&raw.subnet.unwrap_or_default())?,
             instance: raw.instance.unwrap_or_default(),
@@ -173,6 +178,7 @@ impl Raw {
         }
         check_domain(&config.domain)?;
         proxies(&config.trusted_proxies)?;
+        check_headers(&config)?;
         proxies(&config.proxy_protocol_from)?;
         check_instance(&config.instance)?;
         // A unix socket's path has 108 bytes at most, and the longest of ours is 40 below the run directory.
@@ -244,6 +250,22 @@ pub fn proxies(ranges: &[String]) -> Result<Proxies> {
         }
         None => Ok(proxies),
     }
+}
+
+fn check_headers(config: &Config) -> Result<()> {
+    if let Some(bad) = config.trusted_headers.iter().find(|name| !router::is_forwarding_header(name)) {
+        bail!(
+            Fault::Validation.error(format!("trusted header {bad:?} is not valid: name one such as X-Forwarded-Host"))
+        );
+    }
+    if config.trusted_proxies.is_empty() && !config.trusted_headers.is_empty() {
+        bail!(
+            Fault::Validation
+                .error("a trusted header has no effect without a trusted proxy")
+                .hint("add --trusted-proxy ADDRESS")
+        );
+    }
+    Ok(())
 }
 
 fn absolute(name: &str, path: PathBuf) -> Result<PathBuf> {

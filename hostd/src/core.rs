@@ -5,6 +5,7 @@ pub(crate) mod alerts;
 pub(crate) mod certificates;
 pub(crate) mod compose;
 pub(crate) mod encryption;
+pub(crate) mod entry;
 pub(crate) mod gateway;
 pub(crate) mod history;
 pub(crate) mod keyring;

@@ -24,7 +24,7 @@ use crate::network::{compose, failover, links, policy, reachability, ssh_relay};
 use crate::permissions::{self, Socket};
 use crate::store::Store;
 use crate::tls::{acme, ca};
-use crate::{bootstrap, datadir, encryption, keyring, sinks, systemd};
+use crate::{bootstrap, datadir, encryption, entry, keyring, sinks, systemd};
 
 /// Environment variable that names a log file to use instead of standard error.
 pub const LOG_FILE: &str = "SLIPWAY_LOG_FILE";
@@ -61,6 +61,8 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     let network = network(config, members.neighbours(), &encryption).context("set up the network of jobs")?;
     let (view, projects) = resolver(config, dns, &network, &store, &shutdown).context("start the resolver")?;
     policy::follow(config, &network, &store, &shutdown).context("follow the network policy")?;
+    // Before the agent, which waits for a quorum.
+    let warnings = entry::names::start(config, &store, &shutdown).context("start the name server")?;
     // Before the agent, which mounts this socket's directory into jobs.
     let member_api = pg_appliance::member_api::serve(
         MemberApiHost(config.clone(), store.clone()),
@@ -79,6 +81,8 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
         started => started.context("start the host agent")?,
     };
     fence.attach(&agent);
+    let _ = warnings.set(agent.clone());
+    entry::follow(config, &agent, &store, &shutdown).context("report whether this host takes visitors")?;
     encryption.follow(config, &network, &agent, &store, &shutdown).context("follow the encryption between hosts")?;
     let ring = keyring::start(config, &members, &store, &agent, &shutdown).context("serve the keyring")?;
     let metrics = crate::metrics::Metrics::start(config, &agent, &shutdown).context("sample metrics")?;
@@ -266,6 +270,7 @@ fn agent_options(
             Some(_) => net::own_addresses(&bootstrap::bridge(config))?.into_iter().map(IpAddr::V4).collect(),
             None => Vec::new(),
         },
+        public_addresses: entry::public_addresses(config)?,
         door: config.port,
         data_dir: config.data_dir.clone(),
         run_dir: config.run_dir.clone(),

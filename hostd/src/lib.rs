@@ -15,6 +15,7 @@ mod core;
 mod daemon;
 pub mod datadir;
 pub mod encryption;
+mod entry;
 mod health;
 mod heap;
 pub mod identity;

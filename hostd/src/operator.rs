@@ -24,13 +24,16 @@ const FETCHED_BYTES_MAX: u64 = 512 << 10;
 
 /// Add the endpoints to the host API.
 pub(crate) fn serve(service: Service<Agent>, config: &Config, store: &StoreClient) -> Service<Agent> {
-    let [invite_with, drain_with, undrain_with] = [(); 3].map(|()| (config.clone(), store.clone()));
+    let [invite_with, drain_with, undrain_with, check_with] = [(); 4].map(|()| (config.clone(), store.clone()));
     service
         .on(&endpoints::INVITE, move |_, _, ()| invite(&invite_with.0, &invite_with.1))
         .on(&endpoints::DRAIN, move |_, call, ()| {
             drain::start(&drain_with.0, &drain_with.1, call.param(0)).map(drop).map_err(api_error)
         })
         .on(&endpoints::UNDRAIN, move |_, call, ()| drain::stop(&undrain_with.1, call.param(0)).map_err(api_error))
+        .on(&endpoints::DNS_CHECK, move |_, _, ()| {
+            crate::entry::check::run(&check_with.0, &check_with.1).map_err(api_error)
+        })
         .on(&endpoints::FETCH, |_, _, request| fetch(&request))
 }
 

@@ -12,11 +12,11 @@ use ring::digest::{SHA256, digest};
 use rpc_server::accept::{Connections, Limit};
 use types::datastore::MemberId;
 
+use api::datastore::PEER_PORT;
+
 use crate::error::{Result, Tried as _, refused};
 use crate::limits::{HEALTH_CHECK_INTERVAL, OUTPUT_BYTES_MAX, PEER_TIMEOUT, WATCHDOG};
 use crate::site::Site;
-
-const PORT: u16 = 9188;
 
 /// The user whose password members present to one another.
 pub(crate) const REPLICATOR: &str = "replicator";
@@ -46,7 +46,7 @@ pub(crate) fn connect(address: &str, port: u16) -> io::Result<TcpStream> {
 
 /// Send a request to the member at `address`, which refuses it unless its copy is of `epoch`.
 pub(crate) fn request(site: &Site, address: &str, epoch: u64, verb: Verb) -> io::Result<TcpStream> {
-    let mut stream = connect(address, PORT)?;
+    let mut stream = connect(address, PEER_PORT)?;
     stream.write_all(format!("{} {} {epoch} {verb:?}\n", site.password(REPLICATOR), site.member).as_bytes())?;
     Ok(stream)
 }
@@ -80,7 +80,7 @@ pub(crate) fn serve(
     copy: fn(&Site, &mut dyn Write) -> Result<()>,
     log: impl Fn(MemberId, &TcpStream) -> io::Result<()> + Send + Sync + 'static,
 ) -> Result<()> {
-    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).tried("listen for other members")?;
+    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PEER_PORT)).tried("listen for other members")?;
     listener.set_nonblocking(true).tried("listen for other members")?;
     // No order supersedes this work.
     let site = Site::new(&site.options);

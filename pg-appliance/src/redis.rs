@@ -22,6 +22,7 @@ use crate::limits::{FOLLOWER_SILENCE_MAX, UPSTREAM_SILENCE_MAX};
 use crate::peers;
 use crate::program::{Program, signal_all_in};
 use crate::site::{self, Site};
+use api::datastore::REDIS_REPLICATION_PORT as REPLICATION_PORT;
 
 mod client;
 mod followers;
@@ -34,9 +35,6 @@ use followers::Followers;
 use gate::Gate;
 
 const SOCKET: &str = "redis.sock";
-
-/// The port on which the servers of several members reach one another.
-const REPLICATION_PORT: u16 = 6380;
 
 /// Timeout for the sync to receive all data after an import.
 const CONFIRMATION_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(5);

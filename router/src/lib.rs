@@ -53,7 +53,7 @@ use std::time::Duration;
 
 use os::signal::Shutdown;
 pub use router_core::session::Proto;
-pub use router_core::{Change, Instance, Progress, Proxies, Settings};
+pub use router_core::{Change, Instance, Progress, Proxies, Settings, is_forwarding_header};
 use types::JobId;
 
 pub use access::AccessLog;

@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use api::discovery::{
-    INSTANCES, InstanceState, LOADS, OBSERVERS, Observer, SERVICES, SHARES, WANTED, observer_interval,
+    BLOCKED, INSTANCES, InstanceState, LOADS, OBSERVERS, Observer, SERVICES, SHARES, WANTED, observer_interval,
 };
 use api::objects::ROUTES;
 use api::router::{TIMEOUTS, TIMEOUTS_ROW};
@@ -23,7 +23,7 @@ use stdx::Instant;
 use store_client::table::{Row, RowChange, TableEvent};
 use store_client::{LeaseId, LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
 use types::route::Route;
-use types::{RouteId, ServiceName};
+use types::{HostId, RouteId, ServiceName};
 
 use crate::limits::{DRAIN_DEFAULT, LOADS_GAP, LOADS_RETRY, OBSERVER_TTL, REPORT_GAP, TXN_OPS_MAX};
 use crate::loads::Loads;
@@ -49,6 +49,7 @@ struct Follower {
     store: StoreClient,
     engine: Arc<Engine>,
     shutdown: Shutdown,
+    host: Option<HostId>,
     /// Whether the workers have received the initial listing.
     has_listed: Arc<AtomicBool>,
 }
@@ -64,13 +65,15 @@ impl Follower {
 type Follow = fn(&Follower);
 
 /// The watch threads, with their names.
-const TABLES: [(&str, Follow); 6] = [
+const TABLES: [(&str, Follow); 8] = [
     ("routes", follow_routes),
     ("instances", follow_instances),
     ("formations", follow_wanted),
     ("shares", follow_shares),
     ("leaders", follow_leaders),
     ("timeouts", follow_timeouts),
+    ("blocked", follow_blocked),
+    ("readiness", follow_readiness),
 ];
 
 /// Watches the store in the run directory, and starts accepting clients once all tables are loaded.
@@ -85,6 +88,7 @@ pub(crate) fn start(engine: &Arc<Engine>, options: &Options, shutdown: &Shutdown
             store: store.clone(),
             engine: Arc::clone(engine),
             shutdown: shutdown.clone(),
+            host: options.job.host(),
             has_listed: Arc::default(),
         };
         listed.push(Arc::clone(&follower.has_listed));
@@ -119,6 +123,28 @@ fn follow_wanted(follower: &Follower) {
     for event in WANTED.watch(&follower.store, &[], &follower.shutdown) {
         event.apply(&mut wanted);
         follower.engine.want(wanted.values().flat_map(|row| row.value.iter().cloned()).collect());
+        follower.listed();
+    }
+}
+
+fn follow_blocked(follower: &Follower) {
+    let mut blocked = BTreeMap::new();
+    for event in BLOCKED.watch(&follower.store, &[], &follower.shutdown) {
+        event.apply(&mut blocked);
+        follower
+            .engine
+            .apply(vec![Change::Blocked(blocked.keys().filter_map(|name| ServiceName::parse(name).ok()).collect())]);
+        follower.listed();
+    }
+}
+
+fn follow_readiness(follower: &Follower) {
+    let mut live = BTreeMap::new();
+    for event in api::entry::LIVE.watch(&follower.store, &[], &follower.shutdown) {
+        event.apply(&mut live);
+        follower
+            .engine
+            .apply(vec![Change::Ready(follower.host.as_ref().is_some_and(|host| live.contains_key(host.as_str())))]);
         follower.listed();
     }
 }

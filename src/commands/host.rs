@@ -22,7 +22,7 @@ use rpc::endpoint::Endpoint;
 use crate::host_config::HostConfig as _;
 
 mod handover;
-mod members;
+pub(crate) mod members;
 mod ports;
 mod recover;
 mod start;

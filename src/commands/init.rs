@@ -61,6 +61,9 @@ pub(crate) struct Init {
     /// Trust the forwarding headers of this proxy address or range, e.g. 10.0.0.0/8
     #[arg(long = "trusted-proxy", value_name = "ADDRESS")]
     trusted_proxies: Vec<String>,
+    /// Also trust this header of those proxies, which must set or clear it, e.g. X-Forwarded-Host
+    #[arg(long = "trusted-header", value_name = "NAME")]
+    trusted_headers: Vec<String>,
     /// Expect the PROXY protocol from this load balancer address or range
     #[arg(long, value_name = "ADDRESS")]
     proxy_protocol_from: Vec<String>,
@@ -176,6 +179,7 @@ fn merge(args: &Init, existing: Raw, current_domain: Option<&str>) -> Result<Raw
         https_port: args.https_port.or(existing.https_port),
         ssh_port: args.ssh_port.or(existing.ssh_port),
         trusted_proxies: given_or(&args.trusted_proxies, existing.trusted_proxies),
+        trusted_headers: given_or(&args.trusted_headers, existing.trusted_headers),
         proxy_protocol_from: given_or(&args.proxy_protocol_from, existing.proxy_protocol_from),
         subnet: choose("subnet", args.subnet.clone(), existing.subnet, fresh)?,
         instance: choose("instance", args.instance.clone(), existing.instance, fresh)?,

@@ -101,7 +101,12 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
     };
     let reply = request_join(&address, &token, &request)?;
     let raw = Raw { cluster: Some(reply.cluster), domain: Some(reply.domain), subnet: Some(reply.subnet), ..raw };
-    let raw = Raw { trusted_proxies: reply.trusted_proxies, https_port: reply.https_port, ..raw };
+    let raw = Raw {
+        trusted_proxies: reply.trusted_proxies,
+        trusted_headers: reply.trusted_headers,
+        https_port: reply.https_port,
+        ..raw
+    };
     let raw = Raw { proxy_protocol_from: reply.proxy_protocol_from, no_dashboard: reply.no_dashboard, ..raw };
     let joined = raw.clone().check(&file)?;
     datadir::claim(&joined)?;
@@ -117,7 +122,9 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
         term::out(&format!("Joined cluster {} as host {}", joined.cluster, joined.host));
     }
     if args.start {
-        return crate::commands::host::start(&joined, true);
+        crate::commands::host::start(&joined, true)?;
+        crate::commands::host::members::note_name_servers(&crate::commands::host::members::store(&joined));
+        return Ok(());
     }
     if context.format != Format::Json {
         term::note("next: slipway host start");

@@ -62,6 +62,8 @@ pub struct Options {
     pub is_blank: bool,
     /// The total memory that its kernel seems to have, from which the limits of its system apps and its store follow.
     pub memory_mb: Option<u64>,
+    /// The third byte of its address, if that is free. Default: its number among the hosts of this process.
+    pub number: Option<u8>,
     /// The binary of an earlier release, which it runs until [`Cluster::upgrade`].
     pub earlier_release: Option<PathBuf>,
 }
@@ -116,7 +118,7 @@ impl Cluster {
     #[must_use]
     pub fn make(options: Options) -> Cluster {
         let (instance, serial) = free_instance();
-        let net = Arc::new(Net::new(&instance, serial));
+        let net = Arc::new(Net::new(&instance, options.number.unwrap_or(serial)));
         let dir = TempDir::new("swt");
         let janitor = janitor(&net, dir.path(), &instance);
         std::fs::create_dir_all(dir.path().join("home/.ssh")).unwrap();

@@ -117,6 +117,16 @@ impl Hosts {
         self.hosts[host] = new;
     }
 
+    /// The same for a machine that gets the address of the old one. The network is healed.
+    pub fn replace_at_its_address(&mut self, host: usize) {
+        let old = self.hosts.remove(host);
+        let options = Options { number: Some(old.net.address().octets()[2]), ..old.equipment() };
+        drop(old);
+        self.heal();
+        let new = self.join(options);
+        self.hosts.insert(host, new);
+    }
+
     /// A token, as soon as some host can make one.
     ///
     /// # Panics
@@ -185,6 +195,13 @@ impl Hosts {
         self.set_weather();
     }
 
+    /// Cut the power of a host, which then does not even refuse a connection, until the network is healed.
+    pub fn unplug(&mut self, host: usize) {
+        self.weather.loss.insert(host, 100);
+        self.cut(host, None);
+        self.power_off(host);
+    }
+
     /// Have all processes of a host stand still.
     pub fn pause(&mut self, host: usize) {
         self.weather.still.insert(host);
@@ -244,7 +261,7 @@ impl Hosts {
 
     /// What is lost is lost where it arrives: the kernel need not know how to spoil a network.
     fn set_weather(&self) {
-        for (place, host) in self.hosts.iter().enumerate() {
+        for (place, host) in self.hosts.iter().enumerate().filter(|(_, host)| host.processes().is_some()) {
             let mut rules = String::from("table inet weather {}\ndelete table inet weather\n");
             rules.push_str("table inet weather { chain in { type filter hook prerouting priority -300;\n");
             for (one, other) in &self.weather.cut {
@@ -254,7 +271,8 @@ impl Hosts {
                 }
             }
             if let Some(percent) = self.weather.loss.get(&place) {
-                let _ = writeln!(rules, "iifname {}i numgen random mod 100 < {percent} drop", host.net.name);
+                let share = if *percent < 100 { format!("numgen random mod 100 < {percent}") } else { String::new() };
+                let _ = writeln!(rules, "iifname {}i {share} drop", host.net.name);
             }
             rules.push_str("}\n}\n");
             let _ = shell::run_with_input(host.command("nft".as_ref()).args(["-f", "-"]), rules.as_bytes()).ok();

@@ -92,6 +92,13 @@ cargo xtask testbed VERB
   pg-faults [--faults N] [--seed S] [--only FAULT,..] [--peer-rounds N] [--restores N]
                               N faults (200) on a Postgres of three members under clients that check it; some alternating with Patroni (3);
                               then restores (10) to random seconds of that time
+  engine-faults [N] [--only FAULT,..] [--seed S]
+                              N faults (100) on the host of a Redis and a MariaDB member, under checking clients, Django and RQ
+  standby-faults [N] [MB] [--xfs] [--only FAULT,..] [--seed S]
+                              the latency of an app on a volume of MB megabytes (1000) with and without a standby; then N power cuts (100)
+  entry-faults [N] [--bind] [--previews N] [--seed S]
+                              previews (100) under one wildcard from Pebble; then N power cuts (50) under a visitor behind Unbound or BIND
+  replace-hosts               each of 3 hosts is destroyed and replaced under visitors of an app with Postgres, Redis, MariaDB and uploads
   moves [MB] [N]              a volume of MB megabytes (2048) moves N times (6) under writes: downtime and lost writes; then all
                               3 hosts are replaced one by one
   move-faults [N] [--seed S]  N moves (30) under writes, in each of which the controller, a daemon or a host's power fails: each must
@@ -221,6 +228,9 @@ fn run() -> Result<()> {
         Some("overlay") => print!("{}", overlay::run(number(1, 7))),
         Some("encryption") => testbed::scenario::encryption::run(&args[1..]),
         Some("pg-faults") => return pg_faults(&args),
+        Some(verb @ ("engine-faults" | "standby-faults" | "entry-faults" | "replace-hosts")) => {
+            return failover(verb, &args);
+        }
         Some("first-url") => print!("{}", testbed::server::first_url::run()),
         Some("machine") => print!("{}", machine::run()),
         Some("shell") => look_around(),
@@ -302,6 +312,52 @@ fn pg_faults(args: &[String]) -> Result<()> {
     pg::prepare(&hosts.hosts);
     let database = pg::Database::add(&hosts.hosts[0], "bank", &[]);
     faults::run(&mut hosts, &database, plan);
+    hosts.purge();
+    Ok(())
+}
+
+fn failover(verb: &str, args: &[String]) -> Result<()> {
+    use testbed::scenario::failover::internet::{Internet, Resolver};
+    use testbed::scenario::failover::{self, engines, entry, volumes};
+    let has = |flag: &str| args.iter().any(|arg| arg == flag);
+    let mut numbers = args[1..].iter().map_while(|text| text.parse::<usize>().ok());
+    let count = numbers.next().unwrap_or(if verb == "entry-faults" { 50 } else { 100 });
+    let disk_bytes = if verb == "standby-faults" { 7 << 30 } else { 3 << 30 };
+    let mut hosts = Hosts::start_with(&vec![failover::equipment(disk_bytes, has("--xfs")); 3]);
+    match verb {
+        "engine-faults" => {
+            let faults = names_flag(args, "--only", &engines::FAULTS)?.unwrap_or_else(|| engines::FAULTS[..4].into());
+            failover::deploy_shop(&hosts.hosts[0], &["redis", "mysql"]);
+            print!("{}", engines::run(&mut hosts, count, &faults, seed(args)?));
+        }
+        "standby-faults" => {
+            let usual = ["power", "mid-pass", "power", "mid-pass", "both"];
+            let faults = names_flag(args, "--only", &volumes::FAULTS)?.unwrap_or_else(|| usual.into());
+            volumes::deploy(&hosts.hosts[0], numbers.next().unwrap_or(1_000).try_into()?);
+            print!("{}", volumes::latency(&hosts.hosts[0], 2, std::time::Duration::from_secs(30)));
+            print!("{}", volumes::run(&mut hosts, count, &faults, seed(args)?));
+        }
+        "entry-faults" => {
+            let previews =
+                args.iter().skip_while(|arg| *arg != "--previews").nth(1).map_or(Ok(100), |text| text.parse())?;
+            entry::deploy_site(&hosts.hosts[0]);
+            let mut internet = Internet::start(&hosts, if has("--bind") { Resolver::Bind } else { Resolver::Unbound });
+            internet.delegate(&hosts.hosts[0]);
+            internet.certify(&hosts.hosts[0]);
+            println!(
+                "{previews} previews: certificates for {:?}",
+                entry::certified_previews(&hosts.hosts[0], &internet, previews)
+            );
+            print!("{}", entry::power_cuts(&mut hosts, &internet, count, seed(args)?));
+        }
+        _ => {
+            failover::deploy_shop(&hosts.hosts[0], &["postgres", "redis", "mysql"]);
+            entry::add_uploads(&hosts.hosts[0]);
+            let mut internet = Internet::start(&hosts, Resolver::Unbound);
+            internet.delegate(&hosts.hosts[0]);
+            print!("{}", entry::replace_hosts(&mut hosts, &internet, &[0, 1, 2]));
+        }
+    }
     hosts.purge();
     Ok(())
 }

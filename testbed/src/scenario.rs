@@ -10,6 +10,7 @@ pub mod dockerfiles;
 pub mod encryption;
 pub mod errors;
 pub mod examples;
+pub mod failover;
 pub mod growth;
 pub mod hostile;
 pub mod idle;

@@ -202,9 +202,12 @@ pub(crate) fn show(context: &Context) -> Result<()> {
             answer => answer?,
         };
     let operations = follow::operations(&controller, &app)?;
+    let host_loss =
+        controller.call(&endpoints::APP_HOST_LOSS, &[app.id.as_str()], &()).ok().filter(|_| !is_system(&app));
     if context.format == Format::Json {
         let all = serde_json::json!({
             "operations": operations, "app": app, "release": release, "urls": urls, "git": git, "jobs": jobs, "conditions": conditions,
+            "host_loss": host_loss,
         });
         return term::json(&all);
     }
@@ -233,6 +236,7 @@ pub(crate) fn show(context: &Context) -> Result<()> {
     if let Some(kept) = kept {
         term::out(&format!("Keeps    {}", crate::releases::history::numbers(&kept)));
     }
+    host_loss.iter().for_each(crate::cluster::host_loss::print_app);
     for operation in &operations {
         let by = if operation.created_by.is_empty() { String::new() } else { format!(", by {}", operation.created_by) };
         term::out(&format!("Running  {}", os::text::plain(&format!("{}{by}", operation.summary))));

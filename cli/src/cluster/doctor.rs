@@ -26,12 +26,20 @@ struct Report {
     /// The probes that could not be run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     skipped: Vec<String>,
+    /// The cost to each app of losing its worst host.
+    host_loss: Vec<types::host_loss::AppLoss>,
 }
 
 pub(crate) fn doctor(context: &Context) -> Result<ExitCode> {
-    let seen = if context.is_remote()? { inspect_remote(context)? } else { context.local_host()?.inspect(context)? };
-    let report =
-        Report { findings: findings::judge(&seen), fine: findings::fine(&seen), skipped: findings::skipped(&seen) };
+    let mut seen =
+        if context.is_remote()? { inspect_remote(context)? } else { context.local_host()?.inspect(context)? };
+    let host_loss = ask_controller(context, &mut seen);
+    let report = Report {
+        host_loss,
+        findings: findings::judge(&seen),
+        fine: findings::fine(&seen),
+        skipped: findings::skipped(&seen),
+    };
     let wrong = report.findings.iter().filter(|finding| finding.weight == Weight::Wrong).count();
     match context.format {
         Format::Json => term::json(&report)?,
@@ -72,11 +80,23 @@ fn print(report: &Report, wrong: usize) {
     if let more @ 1.. = report.skipped.len().saturating_sub(SKIPPED_LISTED_MAX) {
         term::out(&format!("-- {more} more probes were not run; --json lists them"));
     }
+    super::host_loss::print_apps(&report.host_loss);
     term::note(&match wrong {
         0 => "nothing is wrong".to_owned(),
         1 => "one thing is wrong; `slipway explain CODE` has details".to_owned(),
         more => format!("{more} things are wrong; `slipway explain CODE` has details"),
     });
+}
+
+/// Add the checks that need a controller. One that is down, or of an older version, leaves them out.
+fn ask_controller(context: &Context, seen: &mut Seen) -> Vec<types::host_loss::AppLoss> {
+    let conditions = seen.cluster.as_ref().filter(|cluster| cluster.store.leader.is_some()).map(health::conditions_of);
+    let is_up = conditions.is_some_and(|all| all.iter().all(|condition| condition.id != "controller"));
+    let Some(controller) = is_up.then(|| context.controller().ok()).flatten() else { return Vec::new() };
+    seen.dns = crate::routes::domain::serve::check(&controller).unwrap_or_default();
+    let report = controller.call(&endpoints::HOST_LOSS, &[], &()).unwrap_or_default();
+    seen.loss_warnings = report.warnings;
+    report.apps
 }
 
 fn inspect_remote(context: &Context) -> Result<Seen> {

@@ -9,6 +9,8 @@ use crate::routes::acme;
 use crate::support::context::Context;
 use crate::support::term::{self, Format};
 
+pub(crate) mod serve;
+
 #[derive(Debug, Args)]
 pub(crate) struct Domain {
     #[command(subcommand)]
@@ -22,6 +24,8 @@ enum Verb {
         /// The domain; it and all names below it must resolve to the hosts
         domain: String,
     },
+    /// Make the hosts the domain's name servers, so that visitors get only live hosts; prints the records to create, and checks them
+    Serve(serve::Serve),
 }
 
 /// A typed domain for apps, in the form that clients send.
@@ -45,6 +49,7 @@ pub(crate) fn domain(context: &Context, args: Domain) -> Result<()> {
     let controller = context.controller()?;
     let now = match args.verb {
         None => controller.call(&endpoints::DOMAIN, &[], &())?,
+        Some(Verb::Serve(args)) => return serve::serve(context, &controller, args),
         Some(Verb::Set { domain }) => {
             let asked = DomainMigration { domain: typed(&domain)?, ..DomainMigration::default() };
             let now = controller.clone().repeating().call(&endpoints::DOMAIN_SET, &[], &asked)?;
@@ -52,7 +57,11 @@ pub(crate) fn domain(context: &Context, args: Domain) -> Result<()> {
             if let Some(way) = acme::way_to_https(&now.domain, acme::settings(&controller).as_ref()) {
                 term::note(&way);
             }
-            term::note("next: slipway doctor     # checks the DNS records");
+            let served = controller.call(&endpoints::ENTRY, &[], &()).map(|entry| entry.settings).unwrap_or_default();
+            term::note(match served.domains.is_empty() || served.serves(&now.domain) {
+                true => "next: slipway doctor     # checks the DNS records",
+                false => "next: slipway domain serve     # makes the hosts the name servers of this domain too",
+            });
             now
         }
     };

@@ -54,6 +54,7 @@ fn agent(dir: &Path, store: &Path, cgroup_root: &str, net: Option<net::Network>)
         tags: BTreeMap::new(),
         address: IpAddr::V4(Ipv4Addr::LOCALHOST),
         addresses: Vec::new(),
+        public_addresses: Vec::new(),
         door: None,
         data_dir: dir.join("data"),
         run_dir: dir.join("run"),

@@ -27,10 +27,12 @@ extern crate alloc;
 
 pub mod autoscale;
 pub mod barrier;
+pub mod blocked;
 pub mod build_variables;
 pub mod compose;
 pub mod datastore;
 pub mod deployment;
+pub mod host_loss;
 pub mod limits;
 pub mod names;
 pub mod preview;

@@ -2,6 +2,8 @@
 
 pub(crate) mod alerts;
 pub(crate) mod backup;
+pub(crate) mod entry;
+pub(crate) mod host_loss;
 pub(crate) mod host_timeouts;
 pub(crate) mod hosts;
 pub(crate) mod keyring;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::cell::{LEADERS, Leader};
 use store_client::{Election, Term};
 
-use super::{datastores, drains, garbage, migration, previews, resources, standbys, trash};
+use super::{blocked, datastores, drains, garbage, migration, previews, resources, standbys, trash};
 use crate::limits::LEADER_TTL;
 use crate::records::cluster::leader::LEADER;
 use crate::records::state::Controller;
@@ -61,6 +61,7 @@ fn start(controller: &Controller, term: &Term) -> std::io::Result<Leading> {
         ("slots", datastores::run),
         ("promotions", standbys::promote),
         ("standbys", standbys::tend),
+        ("blocked", blocked::run),
     ];
     for (name, run) in loops {
         let controller = Arc::clone(&controller);

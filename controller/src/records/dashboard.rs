@@ -1,6 +1,5 @@
 //! The routes of the dashboard's system app.
 
-use api::certificates::CERTIFICATES;
 use api::dashboard::{APP, APP_ID, HOST, SESSIONS, is_localhost};
 use api::objects::{APP_NAMES, APPS};
 use store_client::StoreClient;
@@ -86,7 +85,8 @@ pub(crate) fn addresses(controller: &Controller) -> Result<Vec<Address>, ApiErro
         if !route.owns_domain() || route.domain.starts_with('*') {
             continue;
         }
-        let has_certificate = controller.https_port.is_some() && CERTIFICATES.get(store, &[&route.domain])?.is_some();
+        let has_certificate =
+            controller.https_port.is_some() && api::certificates::covering(store, &route.domain)?.is_some();
         let lacks_certificate = !has_certificate && !is_localhost(&route.domain);
         route.policy.https_only = has_certificate;
         let origin = match lacks_certificate {

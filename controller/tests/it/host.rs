@@ -45,6 +45,7 @@ pub(crate) fn add(store: &StoreClient, name: &str, tags: &[(&str, &str)]) -> Hos
         tags: crate::world::map(tags),
         address: String::new(),
         addresses: Vec::new(),
+        public_addresses: Vec::new(),
         port: None,
         subnet: String::new(),
         version: String::new(),

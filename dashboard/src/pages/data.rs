@@ -137,6 +137,7 @@ pub(super) fn volumes(request: &Request<'_>) -> Result<Value, ApiError> {
             "name": volume.name.within(&app),
             "host": volume.host,
             "jobs": volume.jobs.len(),
+            "standby": storage.standbys.iter().find(|status| status.standby.volumes.contains(&volume.name)).map(api::standbys::StandbyStatus::describe),
             "bytes": measured.map(|measured| &measured["bytes"]),
             "snapshots": Vec::from_iter(storage.snapshots.iter().filter(|snapshot| snapshot.volume == volume.name)),
         })

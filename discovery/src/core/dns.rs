@@ -28,6 +28,8 @@ use crate::limits::{
     DNS_ANSWERS_MAX, DNS_LABEL_BYTES_MAX, DNS_NAME_BYTES_MAX, DNS_TTL_SECONDS, DNS_UDP_BYTES_MAX, DNS_UDP_BYTES_PLAIN,
 };
 
+pub mod public;
+
 /// The zone that this server is authoritative for.
 pub const ZONE: &str = "internal";
 
@@ -124,22 +126,10 @@ pub fn answer_client(
     datagram: &[u8],
     transport: Transport,
 ) -> Outcome {
-    let Some(header) = Header::read(datagram) else { return Outcome::Drop("it is shorter than a header") };
-    if header.is_reply() {
-        // Replying to replies could make two servers loop forever.
-        return Outcome::Drop("it is a reply");
-    }
-    if header.opcode() != 0 {
-        return header_only(header, RCODE::NotImplemented);
-    }
-    // Sections that cannot fit are not parsed, so no memory is allocated for them.
-    let fits = header.sections_fit(datagram.len());
-    let Some(question) = Query::read(datagram).filter(|_| fits && header.questions == 1) else {
-        return header_only(header, RCODE::FormatError);
+    let (header, question) = match read_query(datagram) {
+        Ok(read) => read,
+        Err(outcome) => return outcome,
     };
-    if !matches!(question.class, CLASS_IN | CLASS_ANY) || matches!(question.kind, TYPE_AXFR | TYPE_IXFR) {
-        return header_only(header, RCODE::Refused);
-    }
     let alias = client.and_then(|client| client.resolve(registry, &question));
     let Some(labels) = question.inside_zone().or_else(|| alias.map(|_| Vec::new())) else {
         return Outcome::Forward(Scope::Outside);
@@ -171,6 +161,27 @@ pub fn answer_client(
             reply.finish(transport)
         }
     }
+}
+
+/// Read the question of an ordinary query; otherwise, the action to take.
+fn read_query(datagram: &[u8]) -> Result<(Header, Query<'_>), Outcome> {
+    let Some(header) = Header::read(datagram) else { return Err(Outcome::Drop("it is shorter than a header")) };
+    if header.is_reply() {
+        // Replying to replies could make two servers loop forever.
+        return Err(Outcome::Drop("it is a reply"));
+    }
+    if header.opcode() != 0 {
+        return Err(header_only(header, RCODE::NotImplemented));
+    }
+    // Sections that cannot fit are not parsed, so no memory is allocated for them.
+    let fits = header.sections_fit(datagram.len());
+    let Some(question) = Query::read(datagram).filter(|_| fits && header.questions == 1) else {
+        return Err(header_only(header, RCODE::FormatError));
+    };
+    if !matches!(question.class, CLASS_IN | CLASS_ANY) || matches!(question.kind, TYPE_AXFR | TYPE_IXFR) {
+        return Err(header_only(header, RCODE::Refused));
+    }
+    Ok((header, question))
 }
 
 /// The reply to a forwarded `query`, given the last reply of the host's resolvers, if there was one.
@@ -450,6 +461,11 @@ impl<'a> Reply<'a> {
         if self.packet.answers.is_empty() {
             self.packet.name_servers.push(zone_record());
         }
+        self.fit(transport)
+    }
+
+    /// Write the reply, truncated if the transport cannot carry it.
+    fn fit(&mut self, transport: Transport) -> Outcome {
         let offered = self.edns.map_or(DNS_UDP_BYTES_PLAIN, |edns| edns.bytes);
         let limit = match transport {
             Transport::Udp => offered.clamp(DNS_UDP_BYTES_PLAIN, DNS_UDP_BYTES_MAX),

@@ -24,8 +24,8 @@ const DATAGRAM_BYTES: usize = 4_096;
 pub fn lookup(server: SocketAddr, host_config: &str, host: &str) -> io::Result<Vec<Ipv4Addr>> {
     let mut failure = None;
     for name in candidates(host, &search_line(host_config).0) {
-        let Some(query) = query(&name) else { continue };
-        match addresses(&exchange(server, &query)?) {
+        let Some(query) = query(&name, TYPE::A, true) else { continue };
+        match addresses(&exchange(server, &query, TIMEOUT)?) {
             Ok(found) if found.is_empty() => {}
             Ok(found) => return Ok(found),
             Err(error) => failure = Some(error),
@@ -45,17 +45,19 @@ fn candidates(host: &str, search_line: &str) -> Vec<String> {
 }
 
 /// `None` for a name that DNS cannot hold.
-fn query(name: &str) -> Option<Vec<u8>> {
+pub(super) fn query(name: &str, kind: TYPE, is_recursive: bool) -> Option<Vec<u8>> {
     let [high, low, ..] = os::entropy::seed().to_be_bytes();
     let mut packet = Packet::new_query(u16::from_be_bytes([high, low]));
-    packet.set_flags(PacketFlag::RECURSION_DESIRED);
-    packet.questions.push(Question::new(Name::new(name).ok()?, TYPE::A.into(), CLASS::IN.into(), false));
+    if is_recursive {
+        packet.set_flags(PacketFlag::RECURSION_DESIRED);
+    }
+    packet.questions.push(Question::new(Name::new(name).ok()?, kind.into(), CLASS::IN.into(), false));
     packet.build_bytes_vec().ok()
 }
 
-fn exchange(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-    socket.set_read_timeout(Some(TIMEOUT))?;
+pub(super) fn exchange(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+    let socket = UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+    socket.set_read_timeout(Some(timeout))?;
     socket.connect(server)?;
     let mut buffer = vec![0; DATAGRAM_BYTES];
     for _ in 0..ATTEMPTS {

@@ -148,7 +148,7 @@ fn ask(upstream: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<
 }
 
 /// `None` at an orderly end.
-fn read_message(mut stream: &TcpStream) -> io::Result<Option<Vec<u8>>> {
+pub(super) fn read_message(mut stream: impl Read) -> io::Result<Option<Vec<u8>>> {
     let mut length = [0; 2];
     match stream.read_exact(&mut length) {
         Ok(()) => {}
@@ -161,7 +161,7 @@ fn read_message(mut stream: &TcpStream) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// In one write, so that it is one segment: some clients read the length and expect the rest at once.
-fn write_message(mut stream: &TcpStream, message: &[u8]) -> io::Result<()> {
+pub(super) fn write_message(mut stream: &TcpStream, message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(io::Error::other)?;
     let mut bytes = length.to_be_bytes().to_vec();
     bytes.extend_from_slice(message);
@@ -170,18 +170,18 @@ fn write_message(mut stream: &TcpStream, message: &[u8]) -> io::Result<()> {
 
 /// Connection counts by client.
 #[derive(Clone, Debug, Default)]
-struct Clients {
+pub(super) struct Clients {
     connected: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
 }
 
 /// A connection slot, released on drop.
-struct Slot {
+pub(super) struct Slot {
     clients: Clients,
     client: IpAddr,
 }
 
 impl Clients {
-    fn enter(&self, client: IpAddr) -> Option<Slot> {
+    pub(super) fn enter(&self, client: IpAddr) -> Option<Slot> {
         let mut connected = self.lock();
         let of_client = connected.get(&client).copied().unwrap_or(0);
         if connected.values().sum::<usize>() >= TCP_CONNECTIONS_MAX || of_client >= TCP_CONNECTIONS_PER_CLIENT_MAX {

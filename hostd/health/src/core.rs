@@ -8,6 +8,7 @@ pub mod observation;
 mod processes;
 pub mod report;
 mod repositories;
+mod standbys;
 mod tasks;
 pub mod tracker;
 mod traffic;
@@ -26,6 +27,7 @@ pub fn check(seen: &Observation) -> Report {
     let mut report = Report::new(seen.now_ms);
     cluster::check(seen, &mut report);
     datastores::check(seen, &mut report);
+    standbys::check(seen, &mut report);
     processes::check(seen, &mut report);
     traffic::check(seen, &mut report);
     repositories::check(seen, &mut report);

@@ -34,6 +34,7 @@ const OF_APPS: &[&str] = &[
     "task/",
     "repository/",
     "datastore/",
+    "standby/",
     "certificate/",
     "router/",
     "scheduler",
@@ -112,6 +113,7 @@ fn objects(
         lacks_scheduler: lacks_scheduler(store, &formations)?,
         datastores: gaps.allow(&["datastore/"], api::datastore::views(store))?,
         starting: gaps.allow(&["datastore/"], starting(store))?,
+        standbys: gaps.allow(&["standby/"], api::standbys::STANDBYS.select(store, |row| Some(row.value)))?,
         tasks: gaps.allow(&["task/"], tasks(store, tables))?,
         domains: gaps.allow(&["certificate/"], domains(store, tables, &routes))?,
         traffic: traffic(run_dir, &hosts, &routes),
@@ -237,14 +239,16 @@ fn domains(store: &StoreClient, tables: &Tables, routes: &[Route]) -> Result<Vec
     let orders =
         acme::ORDERS.select(store, Some)?.into_iter().filter(|row| settings.is_some() && row.value.failures > 0);
     let mut errors = orders.map(|row| (row.id, row.value)).into_map();
-    let all = routes.iter().filter(|route| route.owns_domain()).filter_map(|route| {
-        let certificate = certificates.get(&route.domain);
+    let routed = routes.iter().filter(|route| route.owns_domain()).map(|route| (route.domain.clone(), route.app()));
+    let names =
+        api::entry::EntrySettings::read(store)?.wildcards().map(|wildcard| (wildcard, None)).chain(routed).into_map();
+    let all = names.into_iter().filter_map(|(name, app)| {
+        let certificate = certificates.get(&name);
         // A certificate that came after the failure, such as an uploaded one, has ended the orders.
-        let order =
-            errors.remove(&route.domain).filter(|order| certificate.is_none_or(|has| has.created_ms < order.ended_ms));
+        let order = errors.remove(&name).filter(|order| certificate.is_none_or(|has| has.created_ms < order.ended_ms));
         (certificate.is_some() || order.is_some()).then(|| Domain {
-            name: route.domain.clone(),
-            app: route.app(),
+            name,
+            app,
             validity_ms: certificate.map(|has| (has.begins_ms, has.expires_ms)),
             is_automatic: settings.is_some() && certificate.is_some_and(|has| has.directory.is_some()),
             order_error: order.map(|order| order.error),

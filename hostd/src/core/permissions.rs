@@ -21,6 +21,7 @@ const STORE: [(&str, Permissions); 3] = [
                 "acme/settings/",
                 "cell/",
                 "discovery/wanted/",
+                "discovery/blocked/",
                 "discovery/shares/",
                 "discovery/services/",
                 "discovery/timeouts/",

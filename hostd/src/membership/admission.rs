@@ -74,6 +74,7 @@ impl State {
                     subnet: admission.subnet.to_string(),
                     members: self.members()?,
                     trusted_proxies: self.config.trusted_proxies.clone(),
+                    trusted_headers: self.config.trusted_headers.clone(),
                     proxy_protocol_from: self.config.proxy_protocol_from.clone(),
                     https_port: self.config.https_port,
                     no_dashboard: self.config.no_dashboard,

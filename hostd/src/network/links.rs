@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::cell::LINKS;
+use api::datastore::{PEER_PORT, REDIS_REPLICATION_PORT};
 use discovery::View;
 use net::{Network, Reach};
 use os::file::Durability;
@@ -118,14 +119,19 @@ pub(crate) fn follow(
 }
 
 fn reach(view: &View, links: &Links) -> Reach {
-    let mut own: BTreeMap<String, BTreeSet<SocketAddrV4>> = BTreeMap::new();
+    let (mut own, mut reach) = (Reach::new(), Reach::new());
     for entry in view.instances().into_values() {
-        let Some(app) = entry.instance.app else { continue };
-        if let Ok(address) = entry.instance.address.parse() {
-            own.entry(app.to_string()).or_default().insert(address);
+        let (Some(app), Ok(address)) = (entry.instance.app, entry.instance.address.parse::<SocketAddrV4>()) else {
+            continue;
+        };
+        own.entry(app.to_string()).or_default().insert(address);
+        let open = reach.entry(app.to_string()).or_default();
+        open.insert(address);
+        // The members of a datastore have no release. Their replication ports are closed to the linked apps.
+        if entry.instance.release.is_none() {
+            open.extend([PEER_PORT, REDIS_REPLICATION_PORT].map(|port| SocketAddrV4::new(*address.ip(), port)));
         }
     }
-    let mut reach = own.clone();
     for (app, row) in links {
         let theirs = row.value.iter().filter_map(|linked| own.get(linked.as_str())).flatten().copied();
         reach.entry(app.clone()).or_default().extend(theirs);

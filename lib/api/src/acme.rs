@@ -22,7 +22,7 @@ pub const ACCOUNTS: SmallTable<Account> = SmallTable::new("acme/accounts/");
 pub const ORDERS: Table<Order> = Table::new("acme/orders/");
 /// The server's renewal information (RFC 9773) for each automatic certificate, by domain.
 pub const RENEWALS: Table<Renewal> = Table::new("acme/renewals/");
-/// Pending challenges, by domain, under the leader's lease. Routers watch this table.
+/// Pending challenges, by domain, under the leader's lease. Routers and name servers watch this table.
 pub const CHALLENGES: Table<Challenge> = Table::new("acme/challenges/");
 
 /// The owner for which the keys of accounts, bindings and open orders are encrypted. No role can decrypt them.
@@ -90,7 +90,7 @@ pub enum ChallengeKind {
     /// Routers present a certificate on port 443 (RFC 8737).
     #[serde(rename = "tls-alpn-01")]
     TlsAlpn,
-    /// The operator's hook sets a TXT record. Required for wildcard certificates.
+    /// The cluster's name servers have a TXT record, or else the operator's hook sets it. Required for wildcard certificates.
     #[serde(rename = "dns-01")]
     Dns,
 }

@@ -40,6 +40,24 @@ pub struct CertificateRecord {
     /// The OCSP response that is stapled to it, as DER in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ocsp: Option<String>,
+    /// Whether it is the wildcard of a domain that the cluster answers for. It then covers the routes of all apps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shared: bool,
+}
+
+/// The certificate of a domain: its own, or else the cluster's wildcard that covers it.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn covering(
+    store: &store_client::StoreClient,
+    domain: &str,
+) -> Result<Option<CertificateRecord>, store_client::StoreError> {
+    let get = |domain: &str| CERTIFICATES.get(store, &[domain]).map(|row| row.map(|row| row.value));
+    match (get(domain)?, domain.split_once('.')) {
+        (None, Some((_, above))) => Ok(get(&format!("*.{above}"))?.filter(|record| record.is_shared)),
+        (own, _) => Ok(own),
+    }
 }
 
 /// The reason a certificate is unusable for a domain. No variant quotes the input, which contains a key.
@@ -109,7 +127,16 @@ impl CertificateRecord {
         // Re-encoded, because one file often holds both chain and key, and the chain is public.
         let chain = certified.cert.iter().map(|der| pem(der)).collect::<Vec<_>>().join("\n");
         let key = Confidential(rpc::pem::normalize(key.as_bytes()));
-        Ok(CertificateRecord { chain, key, begins_ms, expires_ms, created_ms, directory: None, ocsp: None })
+        Ok(CertificateRecord {
+            chain,
+            key,
+            begins_ms,
+            expires_ms,
+            created_ms,
+            directory: None,
+            ocsp: None,
+            is_shared: false,
+        })
     }
 
     /// The OCSP response in DER, if it is successful and names the certificate's serial number (RFC 6960, 4.2.1).

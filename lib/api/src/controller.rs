@@ -559,6 +559,12 @@ endpoints! {
     /// Add a route under a new domain to every app. The response and the `domain_migration` event both signal
     /// completion.
     DOMAIN_SET: put "/domain", Needs::Cluster, DomainMigration => DomainMigration;
+    /// Get the hosts' public addresses, whether they take visitors, and the domains for which they are name servers.
+    ENTRY: get "/domain/entry", Needs::Some(Role::AppRead), () => crate::entry::EntryStatus;
+    /// Set the domains for which the hosts are name servers, and the hosts' public addresses.
+    ENTRY_SET: put "/domain/entry", Needs::Cluster, crate::entry::EntrySettings => crate::entry::EntryStatus;
+    /// Look the domains of the cluster and of its routes up in DNS, and compare them with the hosts.
+    DNS_CHECK: get "/domain/check", Needs::Cluster, () => crate::entry::DnsCheck;
     /// Create a backup: a tar archive of all apps with their secrets in plaintext, without volume data and git
     /// repositories. With `json` in `Accept`, get the record of the latest backup instead.
     BACKUP: get "/backup", Needs::Cluster, () => Raw;
@@ -618,6 +624,10 @@ endpoints! {
     INVITATION_CREATE: post "/invitations", Needs::Cluster, () => Invitation;
     /// List the open conditions that the caller may see, most urgent first. They are at most about 10 s old.
     CONDITIONS: get "/conditions", Needs::Some(Role::AppRead), () => Vec<types::condition::Condition>;
+    /// Estimate the downtime and the lost data after the loss of a host, for each app that the caller can read, without previews.
+    HOST_LOSS: get "/host-loss", Needs::Some(Role::AppRead), () => types::host_loss::HostLossReport;
+    /// The same for one app.
+    APP_HOST_LOSS: get "/apps/:app/host-loss", Needs::App(Role::AppRead), () => types::host_loss::HostLossReport;
     /// List the open conditions of an app, including those of its datastores, tasks, certificates and sinks.
     APP_CONDITIONS: get "/apps/:app/conditions", Needs::App(Role::AppRead), () => Vec<types::condition::Condition>;
     /// Get metrics in the Prometheus text format: those of the caller's apps, or of the whole cluster for a `cluster-admin` or a

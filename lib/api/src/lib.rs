@@ -16,6 +16,7 @@ pub mod certificates;
 pub mod controller;
 pub mod dashboard;
 pub mod encryption;
+pub mod entry;
 pub mod following;
 pub mod health;
 pub mod indexes;

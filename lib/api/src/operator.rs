@@ -12,6 +12,8 @@ pub const INVITE: Endpoint<(), Invitation> = Endpoint::post("/host/invitations")
 pub const DRAIN: Endpoint<(), ()> = Endpoint::put("/host/draining/:host");
 /// Let a host take jobs again.
 pub const UNDRAIN: Endpoint<(), ()> = Endpoint::delete("/host/draining/:host");
+/// Look the cluster's domains up in DNS, and compare them with the hosts.
+pub const DNS_CHECK: Endpoint<(), crate::entry::DnsCheck> = Endpoint::post("/host/dns-check");
 /// Send a request to the OpenID provider. The address must come from a `cluster-admin`, or from that provider.
 pub const FETCH: Endpoint<Fetch, Fetched> = Endpoint::post("/host/fetch");
 

@@ -48,6 +48,10 @@ pub const DRILL_BUCKET: &str = "DRILL_BUCKET";
 
 /// Where members answer `/ready` and `/metrics`.
 pub const STATUS_PORT: u16 = 9187;
+/// The port on which a member of Redis or MySQL gives the others a copy of its data, and its log.
+pub const PEER_PORT: u16 = 9188;
+/// The port on which the Redis servers of a datastore reach one another.
+pub const REDIS_REPLICATION_PORT: u16 = 6380;
 
 /// Send a heartbeat: renew or acquire the lease, and publish the member's report.
 pub const BEAT: Endpoint<Beat, LeaseRenewal> = Endpoint::put("/member");

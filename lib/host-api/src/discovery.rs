@@ -60,6 +60,9 @@ impl Instance {
 /// distinguish a starting service from one that is scaled to zero.
 pub const WANTED: Table<std::collections::BTreeSet<ServiceName>> = Table::new("discovery/wanted/");
 
+/// The wanted services of which no job can start, by name. Requests for them do not wait.
+pub const BLOCKED: Table<()> = Table::new("discovery/blocked/");
+
 /// Whether an instance takes new requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -124,6 +124,9 @@ pub struct JoinReply {
     pub members: Vec<String>,
     /// Proxies that routers trust.
     pub trusted_proxies: Vec<String>,
+    /// The further forwarding headers that those proxies set.
+    #[serde(default)]
+    pub trusted_headers: Vec<String>,
     /// Balancers that begin each connection to a router with the PROXY protocol.
     #[serde(default)]
     pub proxy_protocol_from: Vec<String>,

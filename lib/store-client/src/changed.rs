@@ -17,7 +17,7 @@ impl StoreClient {
     ///
     /// # Errors
     /// If a thread cannot be started.
-    pub fn changed(&self, prefixes: &[&'static str], shutdown: &Shutdown) -> io::Result<Changed> {
+    pub fn changed(&self, prefixes: &[&str], shutdown: &Shutdown) -> io::Result<Changed> {
         let (sender, changes) = sync_channel(1);
         for prefix in prefixes {
             let (watch, sender) = (self.watch(prefix, shutdown).without_state_of(prefix), sender.clone());

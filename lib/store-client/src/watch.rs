@@ -51,7 +51,7 @@ pub struct Watch<R = Record> {
     /// The last revision delivered; `None` before the first reset.
     seen: Option<u64>,
     /// The prefix of the records that a reset leaves out.
-    omitted: Option<&'static str>,
+    omitted: Option<String>,
     keep: Box<dyn FnMut(Record) -> Option<R> + Send>,
 }
 
@@ -109,8 +109,8 @@ impl<R: 'static> Watch<R> {
 
     /// Leave the records under `prefix` out of resets, for a watcher that reads those that it needs itself.
     #[must_use]
-    pub fn without_state_of(self, prefix: &'static str) -> Watch<R> {
-        Watch { omitted: Some(prefix), ..self }
+    pub fn without_state_of(self, prefix: &str) -> Watch<R> {
+        Watch { omitted: Some(prefix.to_owned()), ..self }
     }
 
     /// Deliver only what `keep` returns for each record. It is applied page by page, so a reset never holds the records
@@ -131,7 +131,7 @@ impl<R: 'static> Watch<R> {
 
     fn step(&mut self) -> Result<Option<WatchEvent<R>>, StoreError> {
         let Some(seen) = self.seen else {
-            let (records, revision) = match self.omitted {
+            let (records, revision) = match self.omitted.as_deref() {
                 Some(omitted) if omitted == self.prefix => (Vec::new(), self.store.revision(omitted)?),
                 omitted => self.store.select(&self.prefix, |record| {
                     let is_omitted = omitted.is_some_and(|prefix| record.key.starts_with(prefix));

@@ -19,6 +19,7 @@ pub mod compose;
 pub mod condition;
 pub mod dotenv;
 pub mod git_url;
+pub mod host_loss;
 pub mod manifest;
 pub mod operation;
 pub mod preview;

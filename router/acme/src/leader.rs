@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::acme::{ACCOUNTS, LEADER, ORDERS, OWN, RENEWALS, SETTINGS};
-use api::certificates::CERTIFICATES;
+use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::objects::ROUTES;
 use os::signal::Shutdown;
 use os::text::chain;
@@ -60,7 +60,10 @@ fn await_settings(options: &Options, shutdown: &Shutdown) -> Option<()> {
 /// Work until the term ends. The watches end with it.
 fn lead(options: &Options, shutdown: &Shutdown, term: &Term) -> Result<(), Error> {
     log::info!("this host orders the cluster's certificates");
-    let changed = term.store().changed(&[ROUTES.prefix(), CERTIFICATES.prefix(), SETTINGS.prefix()], term.end());
+    let changed = term.store().changed(
+        &[ROUTES.prefix(), CERTIFICATES.prefix(), SETTINGS.prefix(), api::entry::SETTINGS.prefix()],
+        term.end(),
+    );
     let changed = changed.map_err(|error| Error::new(Cause::Unfinished, format!("start a thread: {error}")))?;
     let (leader, mut next_ms) = (Leader { options, shutdown, term }, 0);
     loop {
@@ -89,12 +92,16 @@ impl Leader<'_> {
             .collect();
         let certificates = by_id(CERTIFICATES.select(store, Some)?);
         let stored = by_id(RENEWALS.select(store, Some)?);
+        let entry = api::entry::EntrySettings::read(store)?;
+        let routed = routes.iter().map(|route| (route.domain.clone(), route.parent_ref.clone()));
+        let domains = entry.wildcards().map(|wildcard| (wildcard, String::new())).chain(routed).into_map();
         let seen = Snapshot {
             renewals: renewal_info::current(&certificates, &settings.value.directory, &stored),
             settings: settings.value,
             revision: settings.revision,
             retry_after_ms: account.retry_after_ms,
-            domains: routes.iter().map(|route| (route.domain.clone(), route.parent_ref.clone())).into_map(),
+            domains,
+            entry,
             certificates,
             orders: by_id(ORDERS.select(store, Some)?),
         };
@@ -108,10 +115,28 @@ impl Leader<'_> {
         if !plan.check.is_empty() {
             renewal_info::check(self, &seen, &plan.check)?;
         }
-        if let Some(route) = routes.iter().find(|route| plan.order == Some(&route.domain)) {
-            let order = seen.order(&route.domain);
-            let replaces = renewal::replaces(seen.renewals.get(&route.domain), &order);
-            order::Attempt { leader: self, settings: &seen.settings, route, account, order, replaces }.run()?;
+        // The wildcard of a domain that is no longer served goes when it expires.
+        let is_left = |domain: &str, has: &CertificateRecord| has.is_shared && !seen.domains.contains_key(domain);
+        for (domain, has) in seen.certificates.iter().filter(|(domain, has)| is_left(domain, has)) {
+            if has.expires_ms < os::clock::wall().unix_millis() {
+                self.write(Txn::new().delete(&CERTIFICATES.key(&[domain])))?;
+            }
+        }
+        if let Some(domain) = plan.order {
+            let order = seen.order(domain);
+            let replaces = renewal::replaces(seen.renewals.get(domain), &order);
+            let route = routes.iter().find(|route| route.domain == domain);
+            order::Attempt {
+                leader: self,
+                settings: &seen.settings,
+                entry: &seen.entry,
+                domain,
+                route,
+                account,
+                order,
+                replaces,
+            }
+            .run()?;
         }
         Ok(plan.next_ms)
     }

@@ -6,9 +6,9 @@
 //! ```text
 //! routes, certificates, orders -> core::plan -> order: account, order, challenge, finalize -> certificate
 //!                                                                         |
-//!                                                         routers, or the operator's DNS hook
+//!                                                         routers, name servers, or the operator's DNS hook
 //! ```
-//! Invariants: nothing is sent before the operator enables ACME; only the domains of routes are ordered; one host orders at a time,
+//! Invariants: nothing is sent before the operator enables ACME; only the domains of routes and the cluster's wildcards are ordered; one host orders at a time,
 //! and the store rejects its writes once it has lost its lease; an uploaded certificate is never replaced; a key is stored, sealed,
 //! before it is used with the server. Failure model: crash-only; the next leader resumes the open order. Tested against Pebble with
 //! a real store and router in `tests/it`.
@@ -27,6 +27,7 @@ use std::path::PathBuf;
 use store_client::{StoreClient, StoreError};
 use types::HostId;
 
+pub use hook::run_hook;
 pub use leader::run;
 
 /// The host's keyring. Both methods return `None` if it lacks the key.

@@ -6,6 +6,7 @@ use api::acme::{
     ACCOUNTS, Account, AcmeSettings, Binding, CHALLENGES, Challenge, ChallengeKind, ORDERS, OWNER, OpenOrder, Order,
 };
 use api::certificates::{CERTIFICATES, CertificateRecord};
+use api::entry::EntrySettings;
 use api::keyring::{Confidential, ROUTERS};
 use api::objects::ROUTES;
 use rpc::endpoint::percent_encode;
@@ -51,7 +52,10 @@ impl Resource {
 pub(crate) struct Attempt<'a> {
     pub(crate) leader: &'a Leader<'a>,
     pub(crate) settings: &'a AcmeSettings,
-    pub(crate) route: &'a Route,
+    pub(crate) entry: &'a EntrySettings,
+    pub(crate) domain: &'a str,
+    /// The domain's route. The cluster's wildcard needs none.
+    pub(crate) route: Option<&'a Route>,
     pub(crate) account: Account,
     pub(crate) order: Order,
     /// The identifier of the certificate that is renewed.
@@ -61,7 +65,7 @@ pub(crate) struct Attempt<'a> {
 impl Attempt<'_> {
     /// Run the attempt and store its result.
     pub(crate) fn run(mut self) -> Result<(), Error> {
-        let (outcome, domain) = (self.obtain(), &self.route.domain);
+        let (outcome, domain) = (self.obtain(), self.domain);
         let now_ms = os::clock::wall().unix_millis();
         match outcome {
             Ok(certificate) => {
@@ -87,8 +91,12 @@ impl Attempt<'_> {
 
     /// The transaction that stores a certificate, unless its route was removed or got an uploaded one meanwhile.
     fn install(&self, certificate: &CertificateRecord) -> Result<Txn, Error> {
-        let (store, id) = (self.leader.term.store(), [self.route.domain.as_str()]);
-        let (there, route) = (CERTIFICATES.get(store, &id)?, ROUTES.key(&[self.route.id.as_str()]));
+        let (store, id) = (self.leader.term.store(), [self.domain]);
+        let there = CERTIFICATES.get(store, &id)?;
+        let route = self.route.map_or_else(
+            || api::entry::SETTINGS.key(&[api::objects::LATEST]),
+            |route| ROUTES.key(&[route.id.as_str()]),
+        );
         if there.as_ref().is_some_and(|row| row.value.directory.is_none()) || store.get(&route)?.is_none() {
             return Ok(Txn::new());
         }
@@ -99,7 +107,7 @@ impl Attempt<'_> {
 
     fn save(&self, txn: Txn) -> Result<(), Error> {
         let txn = ACCOUNTS.put_in(txn, &[&percent_encode(&self.settings.directory)], &self.account);
-        self.leader.write(ORDERS.put_in(txn, &[&self.route.domain], &self.order))
+        self.leader.write(ORDERS.put_in(txn, &[self.domain], &self.order))
     }
 
     fn seal(&self, owner: &str, key: &Secret) -> Result<Confidential, Error> {
@@ -153,7 +161,7 @@ impl Attempt<'_> {
     }
 
     fn obtain(&mut self) -> Result<CertificateRecord, Error> {
-        let (mut server, domain) = (self.log_in()?, &self.route.domain);
+        let (mut server, domain) = (self.log_in()?, self.domain);
         let (url, key) = match self.order.open.as_ref().and_then(|open| Some((open.url.clone(), self.open(&open.key)?)))
         {
             Some(open) => open,
@@ -180,12 +188,14 @@ impl Attempt<'_> {
         Ok(CertificateRecord {
             key: self.seal(ROUTERS, &key)?,
             directory: Some(self.settings.directory.clone()),
+            is_shared: self.entry.wildcards().any(|wildcard| wildcard == domain),
             ..checked
         })
     }
 
     fn authorize(&self, server: &mut Server, url: &str) -> Result<(), Error> {
-        let (kind, domain) = (self.settings.challenge, &self.route.domain);
+        let domain = self.domain;
+        let kind = if domain.starts_with('*') { ChallengeKind::Dns } else { self.settings.challenge };
         let authorization: Resource = server.post(url, None)?.json()?;
         if authorization.status != "pending" {
             return authorization.valid().map(drop);
@@ -200,7 +210,7 @@ impl Attempt<'_> {
             }
             self.poll(server, url, &["pending"])?.valid().map(drop)
         };
-        if kind == ChallengeKind::Dns {
+        if kind == ChallengeKind::Dns && !self.entry.serves(domain) {
             let outcome = hook::run(self.leader, "add", domain, &proof).and_then(&mut validate);
             if let Err(error) = hook::run(self.leader, "remove", domain, &proof) {
                 log::warn!(domain:% = domain, error:% = error; "the record of a challenge may be left in DNS");

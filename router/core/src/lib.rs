@@ -57,7 +57,7 @@ pub use h2_connection::H2Connection;
 pub use limits::Settings;
 pub use mirror::Mirror;
 pub use preamble::{Ends, Preamble};
-pub use proxies::Proxies;
+pub use proxies::{Proxies, is_forwarding_header};
 pub use routing::{
     BackendQuery, Change, Choice, Due, Found, Instance, Outcome, Progress, RouteQuery, RoutingState, Unroutable,
 };

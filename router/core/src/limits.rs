@@ -132,6 +132,8 @@ pub struct Settings {
     pub attempts_max: usize,
     /// Proxies whose forwarding headers are trusted.
     pub proxies: Proxies,
+    /// The `X-Forwarded-*` headers that those proxies set, besides `-For` and `-Proto`. Any other comes from a visitor.
+    pub trusted_headers: alloc::vec::Vec<alloc::string::String>,
     /// Load balancers that begin each connection with a PROXY protocol header. No other peer may send one.
     pub balancers: Proxies,
     /// Target port of redirects to HTTPS.
@@ -159,6 +161,7 @@ impl Settings {
         half_close_wait: Duration::from_secs(30),
         attempts_max: 4,
         proxies: Proxies::NONE,
+        trusted_headers: alloc::vec::Vec::new(),
         balancers: Proxies::NONE,
         https_port: 443,
         unix_millis_at_start: 0,

@@ -49,6 +49,18 @@ impl Proxies {
     }
 }
 
+/// Whether a header can be declared as set by trusted proxies.
+#[must_use]
+pub fn is_forwarding_header(name: &str) -> bool {
+    let rest = name.get(..12).filter(|start| start.eq_ignore_ascii_case("x-forwarded-")).map(|_| &name[12..]);
+    // The router removes that one in any case.
+    rest.is_some_and(|rest| {
+        !rest.is_empty()
+            && rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            && !rest.eq_ignore_ascii_case("server")
+    })
+}
+
 /// The `X-Forwarded-*` headers of a trusted proxy.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarded {
@@ -78,10 +90,11 @@ impl Forwarded {
         };
         // Few proxies name the port, and apps put it into the links that they make.
         let usual = proto.map(|proto| if proto == "https" { 443 } else { 80 });
+        let named = text("host").and_then(|host| host.rsplit_once(':')?.1.parse().ok());
         Forwarded {
             client: (!client.is_empty()).then_some(client),
             proto,
-            port: text("x-forwarded-port").and_then(|port| port.parse().ok()).or(usual),
+            port: text("x-forwarded-port").and_then(|port| port.parse().ok()).or(named).or(usual),
             host: text("x-forwarded-host").map(String::from),
         }
     }

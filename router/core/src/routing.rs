@@ -19,6 +19,9 @@ use crate::{Backend, BackendId, BackendState, Balance, Entry, Guard, Load, Recor
 /// Path prefix of ACME http-01 challenges (RFC 8555 8.3).
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
+/// The path at which a router tells load balancers whether to send it requests, under any host name.
+const READINESS: &str = "/.well-known/slipway-ready";
+
 /// An instance as discovery holds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instance {
@@ -65,6 +68,10 @@ pub enum Change {
     Leaders(BTreeMap<ServiceName, String>),
     /// The full set of ACME http-01 responses, by token.
     Challenges(BTreeMap<String, String>),
+    /// The full set of services of which no backend can start.
+    Blocked(BTreeSet<ServiceName>),
+    /// Whether this router's host takes visitors.
+    Ready(bool),
 }
 
 impl Change {
@@ -96,6 +103,8 @@ pub enum Found {
     Route(Rc<Entry>),
     /// The response to an ACME challenge.
     Challenge(String),
+    /// The response to a readiness check.
+    Ready(bool),
     /// The path has a `..` segment, and the host of this route also has path routes.
     DotSegment(Rc<Entry>),
     /// No route matches.
@@ -140,6 +149,8 @@ pub enum Unroutable {
     NoBackend,
     /// The service should have backends, but no untried one is up.
     Starting,
+    /// The service should have backends, but none can start.
+    Blocked,
     /// The service is starting and its wait queue is full.
     Crowded,
 }
@@ -170,7 +181,9 @@ pub struct RoutingState {
     table: Table,
     balance: Balance,
     wanted: BTreeSet<ServiceName>,
+    blocked: BTreeSet<ServiceName>,
     challenges: BTreeMap<String, String>,
+    is_ready: bool,
     queue: Queue,
     seen: u64,
     rng: Rng,
@@ -181,7 +194,17 @@ impl RoutingState {
     #[must_use]
     pub fn new(rng: Rng, held_wait: Duration) -> RoutingState {
         let (table, balance, queue) = (Table::new(), Balance::new(), Queue::new(held_wait));
-        RoutingState { table, balance, wanted: BTreeSet::new(), challenges: BTreeMap::new(), queue, seen: 0, rng }
+        RoutingState {
+            table,
+            balance,
+            wanted: BTreeSet::new(),
+            blocked: BTreeSet::new(),
+            challenges: BTreeMap::new(),
+            is_ready: true,
+            queue,
+            seen: 0,
+            rng,
+        }
     }
 
     /// Applies a change and adds the resulting actions to `due`.
@@ -214,6 +237,11 @@ impl RoutingState {
                 due.awaited.extend(services.into_iter().flat_map(|service| self.queue.awaited(service)));
             }
             Change::Challenges(challenges) => self.challenges = challenges,
+            Change::Blocked(services) => {
+                due.awaited.extend(services.difference(&self.blocked).flat_map(|service| self.queue.awaited(service)));
+                self.blocked = services;
+            }
+            Change::Ready(is_ready) => self.is_ready = is_ready,
             Change::Seen(revision) => self.seen = self.seen.max(revision),
         }
     }
@@ -222,6 +250,7 @@ impl RoutingState {
     #[must_use]
     pub fn find(&self, wanted: RouteQuery<'_>) -> Found {
         let entry = match wanted {
+            RouteQuery::Url { path: READINESS, .. } => return Found::Ready(self.is_ready),
             RouteQuery::Url { host, path } => {
                 match path.strip_prefix(CHALLENGES).and_then(|token| self.challenges.get(token)) {
                     Some(proof) => return Found::Challenge(proof.clone()),
@@ -247,6 +276,7 @@ impl RoutingState {
                 choice.addr.set_port(ask.route.policy.target_port.unwrap_or(choice.addr.port()));
                 Ok(choice)
             }
+            None if self.blocked.contains(&ask.route.service) => Err(Unroutable::Blocked),
             None if self.wanted.contains(&ask.route.service) => Err(Unroutable::Starting),
             None => Err(Unroutable::NoBackend),
         }

@@ -3,7 +3,7 @@
 //! Tenants can upload certificates with any names, so the route decides where a certificate is served, never the certificate
 //! itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -55,6 +55,8 @@ struct Known {
     sealed: Option<BTreeMap<String, CertificateRecord>>,
     /// By domain. One stays until its successor is open.
     open: BTreeMap<String, Arc<CertifiedKey>>,
+    /// The wildcards that cover the routes of all apps.
+    shared: BTreeSet<String>,
     /// By domain.
     challenges: BTreeMap<String, Row<Challenge>>,
 }
@@ -181,6 +183,11 @@ impl Known {
                     Ok((mut certified, _)) => {
                         Arc::make_mut(&mut certified).ocsp = record.staple();
                         self.open.insert(domain.clone(), certified);
+                        if record.is_shared {
+                            self.shared.insert(domain.clone())
+                        } else {
+                            self.shared.remove(domain)
+                        };
                     }
                     Err(error) => log::error!(domain:% = domain, error:% = error; "invalid certificate skipped"),
                 }
@@ -188,13 +195,18 @@ impl Known {
         }
     }
 
-    /// Each domain has its own certificate, or that of the wildcard above it if the same app has both routes. A preview may
-    /// have that of another route.
+    /// Each domain has its own certificate, or that of the wildcard above it if that is the cluster's or the same app has
+    /// both routes. A preview may have that of another route.
     fn certificates(&self) -> Certificates {
         let routes = || self.domains.iter().flatten().map(|(_, route)| route);
         let owners: BTreeMap<&String, &String> = routes().map(|(domain, owner, _)| (domain, owner)).collect();
         let shown = routes().map(|(domain, owner, lender)| {
-            let above = || self.open.get(&wildcard(domain).filter(|above| owners.get(above) == Some(&owner))?);
+            let above = || {
+                self.open.get(
+                    &wildcard(domain)
+                        .filter(|above| self.shared.contains(above) || owners.get(above) == Some(&owner))?,
+                )
+            };
             let borrowed = || self.open.get(lender.as_ref()?);
             (domain.clone(), self.open.get(domain).or_else(above).or_else(borrowed).cloned())
         });

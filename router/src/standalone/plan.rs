@@ -26,6 +26,8 @@ pub(super) struct Plan {
     #[serde(default)]
     trusted_proxies: Vec<String>,
     #[serde(default)]
+    trusted_headers: Vec<String>,
+    #[serde(default)]
     proxy_protocol_from: Vec<String>,
     header_timeout_ms: Option<u64>,
     keepalive_timeout_ms: Option<u64>,
@@ -90,6 +92,7 @@ impl Plan {
     pub(super) fn fixed(&self) -> impl PartialEq {
         (
             &self.trusted_proxies,
+            &self.trusted_headers,
             &self.proxy_protocol_from,
             self.workers,
             self.memory_bytes,
@@ -108,6 +111,9 @@ impl Plan {
         };
         let proxies = ranges("trusted_proxies", &self.trusted_proxies)?;
         let balancers = ranges("proxy_protocol_from", &self.proxy_protocol_from)?;
+        if let Some(bad) = self.trusted_headers.iter().find(|name| !router_core::is_forwarding_header(name)) {
+            return Err(invalid("trusted_headers", format!("{bad:?} is not a header such as X-Forwarded-Host")));
+        }
         let listen = self.listen.iter().map(|listener| Listen {
             addr: listener.address,
             proto: if listener.tls { Proto::Https } else { Proto::Http },
@@ -116,7 +122,12 @@ impl Plan {
             listen: listen.collect(),
             families: crate::Families::AsWritten,
             workers: self.workers,
-            settings: Settings { proxies, balancers, ..Settings::STANDARD },
+            settings: Settings {
+                proxies,
+                balancers,
+                trusted_headers: self.trusted_headers.clone(),
+                ..Settings::STANDARD
+            },
             access_log: self.access_log,
             memory_bytes: self.memory_bytes,
         })

@@ -70,6 +70,7 @@ impl Cell {
             tags: BTreeMap::new(),
             address: String::new(),
             addresses: Vec::new(),
+            public_addresses: Vec::new(),
             port: None,
             subnet: String::new(),
             version: String::new(),

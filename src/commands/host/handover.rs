@@ -18,6 +18,8 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(180);
 /// The handover is abandoned when no job has moved for this long: the other hosts lack capacity, or the app does not start there.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The time for which a draining host's address may still be in caches: twice the TTL, for resolvers that ask other resolvers.
+const VISITORS_WAIT: Duration = api::entry::TTL.saturating_mul(2).saturating_add(Duration::from_secs(2));
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const POLL: Duration = Duration::from_millis(200);
@@ -51,13 +53,22 @@ fn drain(config: &Config) -> Result<()> {
         record.restarting |= record.state != HostState::Draining;
         record.state = HostState::Draining;
     })?;
+    let began = os::clock::now();
+    let handed_over = await_jobs(&store, host, began);
+    if api::entry::EntryStatus::read(&store).is_ok_and(|entry| entry.follows_hosts()) {
+        term::note("waiting for visitors to turn to the other hosts");
+        os::clock::pause(began.after(VISITORS_WAIT).since(os::clock::now()));
+    }
+    handed_over
+}
+
+fn await_jobs(store: &store_client::StoreClient, host: &str, began: stdx::Instant) -> Result<()> {
     // One-off jobs do not move, and a shutdown does not wait for them.
     let moves = |claim: &Claim| members::is_movable(claim) && claim.spec.lifecycle != Lifecycle::Batch;
-    let began = os::clock::now();
     let mut moved_at = began;
     let mut fewest = usize::MAX;
     loop {
-        let left = members::claims(&store, host, moves)?;
+        let left = members::claims(store, host, moves)?;
         let now = os::clock::now();
         if left.is_empty() {
             term::note(&format!("jobs handed over in {}", term::duration(now.since(began))));
@@ -69,7 +80,7 @@ fn drain(config: &Config) -> Result<()> {
         }
         let is_late = now.since(began) >= HANDOVER_TIMEOUT || now.since(moved_at) >= STALL_TIMEOUT;
         // All hosts may be shutting down together.
-        if is_late || !members::has_other_open(&store, host)? {
+        if is_late || !members::has_other_open(store, host)? {
             term::note(&format!("no other host took these jobs: {}", left.join(", ")));
             return Ok(());
         }

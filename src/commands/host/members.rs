@@ -30,7 +30,7 @@ const QUARANTINE: Duration = Duration::from_secs(600);
 /// Time for which a removal waits for a new member of the store to vote. One that has caught up does so within three seconds.
 const PROMOTION_WAIT: Duration = Duration::from_secs(10);
 
-pub(super) fn store(config: &Config) -> StoreClient {
+pub(crate) fn store(config: &Config) -> StoreClient {
     StoreClient::new(&api::paths::store_socket(&config.run_dir)).retry_timeout(Duration::from_secs(3))
 }
 
@@ -210,6 +210,7 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
     }
     let _ = store.txn(txn, Repeat::Harmless)?;
     term::out(&format!("Removed {host}; it can only come back with a new token"));
+    note_name_servers(&store);
     if !volumes.is_empty() {
         term::note(&format!("lost with it: {volumes}"));
         term::note(
@@ -219,4 +220,13 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
     }
     term::note("it had the keys that seal config variables; if it is not yours any more: slipway secrets rotate");
     Ok(())
+}
+
+/// After a change of the hosts, say that the parent zone must follow.
+pub(crate) fn note_name_servers(store: &StoreClient) {
+    for domain in api::entry::EntrySettings::read(store).unwrap_or_default().domains {
+        term::note(&format!(
+            "the name servers of {domain} have changed; `slipway domain serve` prints the records that its parent zone needs, and checks them"
+        ));
+    }
 }

@@ -185,7 +185,7 @@ impl State {
             }
             Step::RemoveRedis(_) => drop(app.keys.take()?),
             Step::RemoveSql(_) => drop(app.rows.take()?),
-            Step::RotateRedis(_) => need(app.keys.is_some())?,
+            Step::RotateRedis(_) | Step::SwitchRedis(_) | Step::ReplanRedis(_) => need(app.keys.is_some())?,
             Step::RollBackSql(_) => {
                 need(app.rows.is_some() && self.has_time_of(app))?;
                 app.rows = Some(saved?.rows.clone()?);
@@ -205,7 +205,9 @@ impl State {
                 need(std::mem::take(&mut app.has_volume_backup))?;
                 app.files.clone_from(&saved?.files);
             }
-            Step::MoveVolume(_) => need(app.files.is_some())?,
+            Step::MoveVolume(_) | Step::AddStandby(_) | Step::RemoveStandby(_) | Step::PromoteStandby(_) => {
+                need(app.files.is_some())?
+            }
             Step::RollBackRedis(_) => {
                 need(app.keys.is_some() && !self.clock.was_ahead_at_backup && app.redis_number == saved?.redis_number)?;
                 app.keys = Some(saved?.keys.clone()?);

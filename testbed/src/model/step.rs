@@ -86,6 +86,16 @@ pub enum Step {
     RestoreVolume(Name),
     /// Move the volume to another host.
     MoveVolume(Name),
+    /// Give the volume a standby.
+    AddStandby(Name),
+    /// Give the volume a standby, and remove that.
+    RemoveStandby(Name),
+    /// Give the volume a standby, cut the power of its host unless that is the first, promote the standby, and give the power back.
+    PromoteStandby(Name),
+    /// Switch the primary of the Redis.
+    SwitchRedis(Name),
+    /// Take the standbys of the Redis away, and add them again.
+    ReplanRedis(Name),
     /// Return the Redis to the last backup.
     RollBackRedis(Name),
     /// Remove the Redis.
@@ -188,13 +198,17 @@ pub(super) enum Action {
     Undo,
     PowerOff(Name),
     PowerOn,
+    /// Cut the power of the host with the app's volume, once its standby has all writes.
+    LoseVolume(Name),
+    /// Wait until the volume's snapshots are on its present host.
+    AwaitSnapshots(Name),
     /// Restart two daemons with a clock that is ahead by so many seconds.
     SetClocks(i64),
 }
 
 impl Step {
     /// The number of features.
-    pub(super) const FEATURES: usize = 17;
+    pub(super) const FEATURES: usize = 19;
 
     /// The steps of a feature, the frequent ones twice. Feature 0 writes data and returns it to a backup, which must work with all others.
     pub(super) fn of_feature(feature: usize, app: Name, mark: u32, rng: &mut Rng) -> Vec<Step> {
@@ -228,6 +242,8 @@ impl Step {
             &[Drain(1 + rng.index(2)), MoveVolume(app)],
             &[ToggleHost(app), RollBackRedis(app)],
             &[ToggleClock, RestoreVolume(app)],
+            &[AddStandby(app), RemoveStandby(app), PromoteStandby(app)],
+            &[SwitchRedis(app), ReplanRedis(app)],
         ];
         all[feature].to_vec()
     }
@@ -258,6 +274,11 @@ impl Step {
             | RestoreSnapshot(app)
             | RestoreVolume(app)
             | MoveVolume(app)
+            | AddStandby(app)
+            | RemoveStandby(app)
+            | PromoteStandby(app)
+            | SwitchRedis(app)
+            | ReplanRedis(app)
             | RollBackRedis(app)
             | RemoveRedis(app)
             | AddSql(app, _)
@@ -281,7 +302,8 @@ impl Step {
         use Step::*;
         match self {
             Toggle(_, index) => Some(SETTINGS[index].role),
-            AddSql(..) | RollBackSql(_) | RemoveSql(_) | RotateRedis(_) | Purge(_) | ComposeDown => Some(Caller::Admin),
+            AddStandby(_) | SwitchRedis(_) | AddSql(..) | RollBackSql(_) | RemoveSql(_) | RotateRedis(_) | Purge(_)
+            | ComposeDown => Some(Caller::Admin),
             SetMark(..) | Promote(..) | AddVolume(_) | Restart(_) | ComposeStart => Some(Caller::Deployer),
             AddRedis(_) | Rename(..) | Delete(_) | Undelete(_) | ToggleLink(..) | ToggleDomain(_) | RemoveRedis(_)
             | RollBackRedis(_) | MoveVolume(_) | RestoreVolume(_) => Some(Caller::Admin),
@@ -380,6 +402,17 @@ impl Move {
             }
             RestoreVolume(_) => vec![cli("volume restore data --from-backup")],
             MoveVolume(_) => vec![cli("volume move data")],
+            AddStandby(_) => vec![cli("volume standby data")],
+            RemoveStandby(_) => vec![cli("volume standby data --no-wait"), cli("volume standby data --off")],
+            PromoteStandby(_) => vec![
+                cli("volume standby data"),
+                Action::LoseVolume(name),
+                cli("volume promote data --yes"),
+                Action::PowerOn,
+                Action::AwaitSnapshots(name),
+            ],
+            SwitchRedis(_) => vec![cli("redis switchover")],
+            ReplanRedis(_) => vec![cli("redis set plan=single"), cli("redis set plan=standard")],
             RollBackRedis(_) if state.is_host_away => vec![cli("redis restore --at TIME --no-backup --yes")],
             RollBackRedis(_) => vec![cli("redis restore --at TIME --yes")],
             RemoveRedis(_) => vec![cli("resource remove redis --yes")],
@@ -435,6 +468,8 @@ impl Move {
             Action::WriteRow(app, _, mark) => format!("(the row {mark} is inserted into the database of {app})"),
             Action::Undo => "(the printed undo)".to_owned(),
             Action::PowerOff(app) => format!("(a host goes down: that of the Redis of {app}, unless it is the first)"),
+            Action::LoseVolume(app) => format!("(the host of the volume of {app} goes down, unless it is the first)"),
+            Action::AwaitSnapshots(_) => "(the snapshots follow)".to_owned(),
             Action::PowerOn => "(the host returns)".to_owned(),
             Action::SetClocks(seconds) => format!("(the clocks of two hosts are {seconds} s ahead)"),
         };

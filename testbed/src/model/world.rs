@@ -219,6 +219,21 @@ impl World {
             })?,
             Action::PowerOff(app) => self.power_off(app)?,
             Action::PowerOn => self.power_on()?,
+            Action::LoseVolume(app) => self.lose_volume(app)?,
+            Action::AwaitSnapshots(app) => eventually(LIMIT, || {
+                let storage = self.host().controller().call(&endpoints::STORAGE, &[app], &())?;
+                let promoted_s = storage
+                    .standbys
+                    .iter()
+                    .filter_map(|status| Some(status.standby.promoted.as_ref()?.at_ms / 1_000))
+                    .max();
+                let kept = storage
+                    .snapshots
+                    .iter()
+                    .filter_map(|one| one.name.as_str().strip_prefix("before-promotion-")?.parse().ok());
+                ensure!(kept.max() >= promoted_s, "the old host's data is no snapshot yet");
+                Ok(())
+            })?,
             Action::SetClocks(seconds) => self.set_clocks(*seconds)?,
         }
         Ok(None)
@@ -287,7 +302,29 @@ impl World {
             let view = resource.map(|one| api::datastore::view(&store, one.id.as_str())).transpose()?.flatten();
             Ok(view.and_then(|mut view| Some(self.hosts.place(view.wanted.seats.pop_first()?.1.host.as_str()))))
         })?;
-        let place = holder.unwrap_or(0).max(1);
+        self.take_away(holder.unwrap_or(0).max(1))
+    }
+
+    fn lose_volume(&mut self, app: &str) -> Result<(), Violation> {
+        let since = os::clock::now();
+        let source = eventually(LIMIT, || {
+            let waited = os::clock::now().since(since);
+            let status = self.host().controller().call(&endpoints::STORAGE, &[app], &())?.standbys.pop();
+            let current = status
+                .filter(|status| status.report.lag_ms.is_some_and(|lag_ms| Duration::from_millis(lag_ms) < waited));
+            current.map(|status| status.standby.from).ok_or_else(|| anyhow::anyhow!("the standby does not catch up"))
+        })?;
+        let place @ 1.. = self.hosts.place(source.as_str()) else { return Ok(()) };
+        self.take_away(place)?;
+        eventually(LIMIT, || {
+            let lease = api::standbys::VOLUME_LEASES.get(&observe::store(self.host()), &[source.as_str()])?;
+            ensure!(lease.is_none(), "the host may still run the volume's jobs");
+            Ok(())
+        })
+    }
+
+    fn take_away(&mut self, place: usize) -> Result<(), Violation> {
+        let store = observe::store(self.host());
         self.hosts.power_off(place);
         self.away = Some(place);
         eventually(LIMIT, || {

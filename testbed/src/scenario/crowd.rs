@@ -287,6 +287,7 @@ pub(super) fn pretend(store: &StoreClient, count: usize, shutdown: &Shutdown) {
             tags: [(TAG.0.into(), TAG.1.into())].into(),
             address: String::new(),
             addresses: Vec::new(),
+            public_addresses: Vec::new(),
             port: None,
             subnet: String::new(),
             version: String::new(),

@@ -22,6 +22,7 @@ mod dockerfiles;
 mod elsewhere;
 mod engines;
 mod explained;
+mod failover;
 mod firewalls;
 mod first_run;
 mod first_settings;

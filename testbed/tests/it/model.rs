@@ -64,3 +64,25 @@ fn cluster_loses_nothing_to_a_wrong_clock_or_an_abandoned_rollback() {
     let rollback = [created, each(AddRedis), vec![Backup], each(|app| Write(app, 3)), abandon("shop"), abandon("blog")];
     play(&[plain(&clock.concat()), plain(&rollback.concat())]);
 }
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_keeps_its_data_through_standbys_and_changes_of_plan() {
+    let app = "shop";
+    let start =
+        [Create(app, 1), AddVolume(app), AddRedis(app), Write(app, 2), Snapshot(app, 3), AddStandby(app), Backup];
+    // One of two promotions is from a host that can be switched off.
+    let promotions = [Write(app, 4), PromoteStandby(app), Write(app, 5), PromoteStandby(app), RestoreSnapshot(app)];
+    let others = [
+        MoveVolume(app),
+        Drain(1),
+        RestoreVolume(app),
+        Delete(app),
+        Undelete(app),
+        PromoteStandby(app),
+        RemoveStandby(app),
+    ];
+    let redis =
+        [SwitchRedis(app), Write(app, 6), ReplanRedis(app), RotateRedis(app), RollBackRedis(app), SwitchRedis(app)];
+    play(&[plain(&[&start[..], &promotions, &others, &redis].concat())]);
+}

@@ -51,6 +51,10 @@ pub struct Seen {
     pub domain: Option<(String, Result<(), String>)>,
     /// The probes from inside the network of jobs, on each host that responds.
     pub probes: Vec<HostProbes>,
+    /// The comparison of DNS with the hosts.
+    pub dns: api::entry::DnsCheck,
+    /// The arrangements that survive the loss of a host less well than they seem to.
+    pub loss_warnings: Vec<types::host_loss::LossWarning>,
     /// The version of this command.
     pub version: String,
 }
@@ -181,6 +185,17 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
     if let Some((domain, Err(why))) = &seen.domain {
         all.push(found(Fault::DomainNotResolved, format!("names below {domain} do not resolve: {why}")));
     }
+    for problem in &seen.dns.problems {
+        let weight = if problem.code == Fault::DomainAtOneHost { Weight::Note } else { Weight::Wrong };
+        all.push(Finding { weight, ..found(problem.code, &problem.message) });
+    }
+    for warning in &seen.loss_warnings {
+        all.push(Finding {
+            weight: Weight::Note,
+            todo: vec![warning.command.clone()],
+            ..found(warning.code, &warning.message)
+        });
+    }
     all
 }
 
@@ -251,6 +266,7 @@ pub(super) fn fine(seen: &Seen) -> Vec<String> {
     if let Some((domain, Ok(()))) = &seen.domain {
         all.push(format!("domain     *.{domain} resolves"));
     }
+    all.extend(seen.dns.delegated.iter().map(|domain| format!("names      {domain} is delegated to the hosts")));
     all
 }
 

@@ -173,6 +173,10 @@ impl Walk<'_> {
         if let Some(timeouts) = api::router::stored_timeouts(self.store)? {
             self.add(&BackupObject::RouteTimeouts(timeouts))?;
         }
+        let domains = api::entry::EntrySettings::read(self.store)?.domains;
+        if !domains.is_empty() {
+            self.add(&BackupObject::NameServers { domains })?;
+        }
         if let Some(retention) = api::logs::LogRetention::stored(self.store)? {
             self.add(&BackupObject::LogRetention(retention))?;
         }

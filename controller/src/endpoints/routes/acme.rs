@@ -30,14 +30,18 @@ pub(crate) fn status(controller: &Controller, call: &Call) -> Result<AcmeStatus,
     settings.value.binding.iter_mut().for_each(|binding| binding.key.0.clear());
     let failed = ORDERS.select(&controller.store, |row| (row.value.failures > 0).then_some((row.id, row.value)))?;
     let mut failed: BTreeMap<_, _> = failed.into_iter().into_map();
-    let failure = |route: Route| {
-        let is_ordered = route.owns_domain() && route.certificate.is_none_or(|certificate| certificate.automatic);
-        let order = failed.remove(&route.domain).filter(|_| is_ordered)?;
+    let is_ordered = |route: &Route| {
+        route.owns_domain() && route.certificate.as_ref().is_none_or(|certificate| certificate.automatic)
+    };
+    let failure = |domain: String| {
+        let order = failed.remove(&domain)?;
         let next_ms = if order.settings == settings.revision { order.next_ms } else { order.ended_ms };
         let retry_at = WallTime::from_unix_millis(next_ms.max(order.retry_after_ms)).to_string();
-        Some(AcmeFailure { domain: route.domain, error: order.error, retry_at })
+        Some(AcmeFailure { domain, error: order.error, retry_at })
     };
-    let failures = endpoints::routes::all(controller, call)?.into_iter().filter_map(failure).collect();
+    let routed = endpoints::routes::all(controller, call)?.into_iter().filter(is_ordered).map(|route| route.domain);
+    let failures =
+        api::entry::EntrySettings::read(&controller.store)?.wildcards().chain(routed).filter_map(failure).collect();
     Ok(AcmeStatus { settings: Some(settings.value), failures })
 }
 

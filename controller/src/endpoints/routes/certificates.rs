@@ -39,9 +39,10 @@ fn with(record: Option<CertificateRecord>, route: Route) -> Route {
     Route { certificate, ..route }
 }
 
-/// A route with the public part of its certificate.
+/// A route with the public part of its certificate, or of the cluster's wildcard that covers it.
 pub(crate) fn show(store: &StoreClient, route: Route) -> Result<Route, ApiError> {
-    Ok(with(kept(store, &route)?, route))
+    let record = if route.owns_domain() { api::certificates::covering(store, &route.domain)? } else { None };
+    Ok(with(record, route))
 }
 
 /// The same for the routes of many apps, with one question to the store.
@@ -52,7 +53,10 @@ pub(super) fn show_all(store: &StoreClient, routes: Vec<Route>) -> Result<Vec<Ro
         certified = keys.collect::<Result<_, _>>()?;
     }
     let is_few = routes.len() <= FEW_ROUTES;
-    let shown = |route: Route| match is_few || certified.contains(&CERTIFICATES.key(&[&route.domain])) {
+    let has = |domain: &str| certified.contains(&CERTIFICATES.key(&[domain]));
+    let may_be_covered =
+        |domain: &str| has(domain) || domain.split_once('.').is_some_and(|(_, above)| has(&format!("*.{above}")));
+    let shown = |route: Route| match is_few || may_be_covered(&route.domain) {
         true => show(store, route),
         false => Ok(route),
     };
@@ -90,7 +94,8 @@ pub(super) fn settle(
     };
     let before = kept(&controller.store, &route)?;
     // Clients send back what they have read, which has no key.
-    if key.is_empty() && (chain.is_empty() || before.as_ref().is_some_and(|before| before.chain == chain.trim())) {
+    let shown = show(&controller.store, route.clone())?.certificate;
+    if key.is_empty() && (chain.is_empty() || shown.is_some_and(|shown| shown.cert == chain.trim())) {
         if new.ocsp.is_some() && !new.remove_certificate {
             let uploaded = before.filter(|before| before.directory.is_none());
             return store(

@@ -106,6 +106,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         | BackupObject::Network(_)
         | BackupObject::LogRetention(_)
         | BackupObject::RouteTimeouts(_)
+        | BackupObject::NameServers { .. }
         | BackupObject::Oidc(_)
         | BackupObject::Sink(_)
         | BackupObject::Key(_)

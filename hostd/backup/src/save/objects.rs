@@ -48,6 +48,7 @@ pub(crate) fn fingerprint(store: &StoreClient) -> Result<String> {
         api::certificates::CERTIFICATES.prefix(),
         api::alerts::DESTINATIONS.prefix(),
         api::acme::SETTINGS.prefix(),
+        api::entry::SETTINGS.prefix(),
         cell::TASKS.prefix(),
         cell::LINKS.prefix(),
         cell::HOST_TIMEOUTS.prefix(),

@@ -95,6 +95,8 @@ pub struct Objects {
     pub datastores: Vec<View>,
     /// The ids of the resources that a running operation adds.
     pub starting: BTreeSet<String>,
+    /// The standbys of volumes.
+    pub standbys: Vec<api::standbys::Standby>,
     /// The tasks that have a schedule.
     pub tasks: Vec<ScheduledTask>,
     /// The domains that have a certificate, or for which an order has failed.

@@ -142,6 +142,11 @@ pub enum BackupObject {
     LogRetention(crate::logs::LogRetention),
     /// The routers' timeouts of client connections.
     RouteTimeouts(types::route::ClientTimeouts),
+    /// The domains for which the hosts are name servers.
+    NameServers {
+        /// The domains.
+        domains: std::collections::BTreeSet<String>,
+    },
     /// The OpenID Connect settings.
     Oidc(Box<crate::dashboard::OidcRecord>),
     /// An app's connection to a git repository, with its progress.

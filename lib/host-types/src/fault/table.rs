@@ -115,11 +115,11 @@ faults! {
         /// The datastore is not ready for this operation.
         DatastoreNotReady = "datastore_not_ready", Conflict,
             "A required member is unreachable or lagging, another operation is in progress, or the datastore is frozen.",
-            ["`slipway pg info` shows the state of each member"];
+            ["`slipway pg info` shows the state of each member; `redis` and `mysql` have the same command"];
         /// The datastore operation failed.
         DatastoreFailed = "datastore_failed", Unavailable,
             "A restore, upgrade, backup or switchover did not succeed. The existing data is unchanged.",
-            ["`slipway pg logs` shows the database's log"];
+            ["`slipway pg logs` shows the database's log; `redis` and `mysql` have the same command"];
     }
     "Releases and deployments" {
         /// The release does not exist.
@@ -695,6 +695,34 @@ faults! {
         DomainNotResolved = "domain_not_resolved", Unavailable,
             "Apps are served at NAME.DOMAIN, and DNS has no address for those names.",
             ["add a DNS record for *.DOMAIN with the addresses of the hosts"];
+        /// The cluster's domain is not delegated to its hosts as it should be.
+        DelegationWrong = "delegation_wrong", Unavailable,
+            "The hosts are the name servers of the domain, but its parent zone names other addresses, or a host does not answer on port 53.",
+            ["`slipway domain serve` prints the records that the parent zone needs", "open UDP and TCP port 53 of the hosts"];
+        /// A domain points at a host that takes no visitors.
+        DomainAtDeadHost = "domain_at_dead_host", Unavailable,
+            "DNS has the address of a host that is down, draining or removed. A client that tries it first can wait for minutes.",
+            ["remove that address from the domain's records", "`slipway domain serve` keeps the addresses current; point other domains at the app's name with a CNAME"];
+        /// A domain points at only one of the hosts.
+        DomainAtOneHost = "domain_at_one_host", Unavailable,
+            "The apps survive the loss of that host, but visitors no longer reach them.",
+            ["`slipway domain serve` keeps the addresses current; point other domains at the app's name with a CNAME"];
+        /// Nothing takes a dead host out of DNS.
+        EntryStatic = "entry_static", Unavailable,
+            "The hosts are not the domain's name servers, and have no address hook. Unless a load balancer checks them, visitors keep going to a dead one.",
+            ["`slipway domain serve` keeps the addresses current"];
+        /// The store has two voters.
+        TwoVoters = "two_voters", Unavailable,
+            "A quorum of two needs both, so the loss of either stops all changes and failovers.",
+            ["`slipway invite` adds a third host"];
+        /// A datastore has several members on one host.
+        MembersShareHost = "members_share_host", Unavailable,
+            "It needs two of three members to take writes, so it does not survive the loss of that host.",
+            ["`slipway invite` adds a host, to which a member then moves"];
+        /// The hook for the live addresses has failed.
+        AddressHookFailed = "address_hook_failed", Unavailable,
+            "The program `address-hook` beside the host's configuration did not end with status 0 in time. It is run again until it does.",
+            ["`slipway host log` on that host has its output"];
         /// Jobs on two hosts cannot reach each other.
         HostsCutOff = "hosts_cut_off", Unavailable,
             "A firewall or tunnel between the hosts drops the packets that carry job traffic.",
@@ -755,6 +783,10 @@ faults! {
         AppStarting = "app_starting", Unavailable,
             "HTTP 503. The route's jobs are starting, and none became ready while the request waited.",
             ["wait a few seconds; if the error persists, check `slipway ps` and `slipway log`"];
+        /// None of the app's jobs can start.
+        AppBlocked = "app_blocked", Unavailable,
+            "HTTP 503. No host can run the route's jobs, for example because their volume is on a host that is down.",
+            ["`slipway ps` gives the reason"];
         /// The app is starting, and its request queue is full.
         AppStartingCrowded = "app_starting_crowded", Unavailable,
             "HTTP 503. Only a limited number of requests can wait for the first job to come up.",

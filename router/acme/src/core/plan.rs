@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::acme::{AcmeSettings, Order, Renewal};
 use api::certificates::CertificateRecord;
+use api::entry::EntrySettings;
 
 use super::renewal;
 use crate::limits::{APP_ORDERS_MAX, BACKOFF_MS, BACKOFF_MS_MAX, CHECKS_MAX, HOUR_MS, MINUTE_MS, RETRY_AFTER_MS_MAX};
@@ -16,8 +17,10 @@ pub(crate) struct Snapshot {
     pub(crate) revision: u64,
     /// No request is sent before this time.
     pub(crate) retry_after_ms: u64,
-    /// The domains of routes, with their owners.
+    /// The domains of routes, with their owners, and the cluster's wildcards.
     pub(crate) domains: BTreeMap<String, String>,
+    /// The domains that the cluster answers for.
+    pub(crate) entry: EntrySettings,
     pub(crate) certificates: BTreeMap<String, CertificateRecord>,
     pub(crate) orders: BTreeMap<String, Order>,
     /// The renewal information of each current certificate that this server issued and can identify. It may be blank.
@@ -94,9 +97,14 @@ pub(crate) fn plan(seen: &Snapshot, now_ms: u64) -> Plan<'_> {
 }
 
 impl Snapshot {
+    /// The cluster's name servers can prove a wildcard whatever the challenge type of the settings.
+    fn can_certify(&self, domain: &str) -> bool {
+        self.settings.can_certify(domain.strip_prefix("*.").filter(|_| self.entry.serves(domain)).unwrap_or(domain))
+    }
+
     /// The time from which a domain needs a new certificate; `None` if ACME does not manage it.
     fn wanted_ms(&self, domain: &str) -> Option<u64> {
-        if !self.settings.can_certify(domain) {
+        if !self.can_certify(domain) {
             return None;
         }
         let Some(has) = self.certificates.get(domain) else { return Some(self.covered_ms(domain).unwrap_or(0)) };
@@ -112,17 +120,20 @@ impl Snapshot {
             .filter_map(|(domain, renewal)| {
                 let at = renewal.check_ms.max(self.retry_after_ms);
                 let is_valid = at.max(now_ms) < self.certificates.get(domain)?.expires_ms;
-                (is_valid && self.settings.can_certify(domain)).then_some((at, domain.as_str()))
+                (is_valid && self.can_certify(domain)).then_some((at, domain.as_str()))
             })
             .collect();
         checks.sort_unstable();
         checks
     }
 
-    /// The time until which the app's wildcard covers the domain; CAs limit the certificates per domain and week.
+    /// The time until which the app's or the cluster's wildcard covers the domain; CAs limit the certificates per domain and week.
     fn covered_ms(&self, domain: &str) -> Option<u64> {
         let above = format!("*.{}", domain.split_once('.')?.1);
-        let has = self.certificates.get(&above).filter(|_| self.domains.get(&above) == self.domains.get(domain))?;
+        let has = self.certificates.get(&above).filter(|has| {
+            let owner = self.domains.get(&above);
+            owner == self.domains.get(domain) || (has.is_shared && owner.is_some())
+        })?;
         // A managed wildcard is renewed before that.
         let last_sixth = has.expires_ms - has.expires_ms.saturating_sub(has.begins_ms) / 6;
         has.directory.as_ref().is_none_or(|from| *from == self.settings.directory).then_some(last_sixth)

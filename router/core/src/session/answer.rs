@@ -35,6 +35,8 @@ pub(super) enum Fault {
     NoBackend,
     /// No backend yet.
     Starting,
+    /// No backend, and none can start.
+    Blocked,
     /// No backend yet, and the wait queue is full.
     Crowded,
     /// No backend took a connection.
@@ -70,7 +72,7 @@ impl Fault {
             Fault::Misdirected => 421,
             Fault::HeadTimeout | Fault::RequestTimeout => 408,
             Fault::NoRoute | Fault::DotSegment => 404,
-            Fault::NoBackend | Fault::Starting | Fault::Crowded | Fault::Overloaded => 503,
+            Fault::NoBackend | Fault::Starting | Fault::Blocked | Fault::Crowded | Fault::Overloaded => 503,
             Fault::Refused | Fault::Gone | Fault::Invalid(_) | Fault::Upgrade | Fault::NoUpgrade => 502,
             Fault::BackendTimeout => 504,
             Fault::TooLarge => 413,
@@ -88,6 +90,7 @@ impl Fault {
             Fault::NoRoute | Fault::DotSegment => "no_such_app",
             Fault::NoBackend => "no_backend",
             Fault::Starting => "app_starting",
+            Fault::Blocked => "app_blocked",
             Fault::Crowded => "app_starting_crowded",
             Fault::Refused => "backend_refused",
             Fault::Gone => "backend_closed",
@@ -113,6 +116,7 @@ impl Fault {
             Fault::NoRoute if host.is_empty() => "the request names no host".into(),
             Fault::NoRoute => format!("no app has the route {host:?}"),
             Fault::NoBackend => "the app has no running web job".into(),
+            Fault::Blocked => "the app is down: no host can run its web jobs".into(),
             Fault::Starting => "the app is starting: none of its web jobs is up yet".into(),
             Fault::Crowded => "the app is starting, and its queue of waiting requests is full".into(),
             Fault::Refused => "the app does not accept connections".into(),
@@ -137,6 +141,7 @@ impl Fault {
             Fault::DotSegment => "resolve the segment in the client, as browsers do",
             Fault::NoRoute => "check the name, or add it with `slipway route add HOST` in the app's directory",
             Fault::NoBackend => "see `slipway ps`; start one with `slipway scale web=1`",
+            Fault::Blocked => "see `slipway ps` for the reason",
             Fault::Starting => "try again in a few seconds; if this persists, see `slipway ps` and `slipway log`",
             Fault::Maintenance => "try again later",
             Fault::Password => "send it by basic authentication, with any user name",

@@ -77,6 +77,7 @@ impl Session {
         let fault = match why {
             _ if self.was_dropped() => Fault::Gone,
             Unroutable::Crowded => Fault::Crowded,
+            Unroutable::Blocked => Fault::Blocked,
             Unroutable::NoBackend | Unroutable::Starting if was_refused => Fault::Refused,
             Unroutable::Starting => Fault::Starting,
             Unroutable::NoBackend => Fault::NoBackend,

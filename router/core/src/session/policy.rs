@@ -78,6 +78,10 @@ impl Session {
             _ if exchange.entry.is_some() => return,
             Found::Route(entry) => entry,
             Found::Challenge(proof) => return self.reply(now, 200, ("Content-Type", "text/plain"), &proof, effects),
+            Found::Ready(is_ready) => {
+                let (status, text) = if is_ready { (200, "ready\n") } else { (503, "not ready\n") };
+                return self.reply(now, status, ("Cache-Control", "no-store"), text, effects);
+            }
             Found::DotSegment(entry) => {
                 record.entry = Some(entry);
                 return self.answer(now, Fault::DotSegment, effects);

@@ -65,6 +65,7 @@ pub(super) fn request(
     let upgrade = upgrade.map(<[u8]>::to_vec);
     let keep_alive = http1::keep_alive(head.version, &head.headers);
     let is_proxied = settings.proxies.contains(peer.ends.client.ip());
+    head.headers.retain(|name, _| !is_of_proxies(name) || (is_proxied && is_trusted(name, settings)));
     let forwarded_headers = if is_proxied { Forwarded::by(&head.headers) } else { Forwarded::default() };
     let is_secure = forwarded_headers.proto.map_or(peer.proto == Proto::Https, |proto| proto == "https");
     let via = match (peer.carrier, core::mem::replace(&mut head.version, Version::Http11)) {
@@ -79,7 +80,7 @@ pub(super) fn request(
     let (headers, ip) = (&mut head.headers, Text::address(peer.ends.client.ip()));
     let drops_trailers = http1::strip_hop_by_hop(headers);
     let had_length = headers.remove("content-length") > 0;
-    headers.retain(|name, _| is_clients(name) && (is_proxied || !is_of_proxies(name)));
+    headers.retain(|name, _| is_clients(name));
     // The parser has checked that an existing Host is unique and matches the target.
     if !headers.contains("host") {
         let host =
@@ -131,6 +132,12 @@ pub(super) fn is_clients(name: &str) -> bool {
 pub(super) fn is_of_proxies(name: &str) -> bool {
     const PREFIX: &str = "x-forwarded-";
     name.get(..PREFIX.len()).is_some_and(|start| equal_folded(start, PREFIX))
+}
+
+/// Whether a trusted proxy sets this header. Proxies pass those that they do not set on from their visitors.
+fn is_trusted(name: &str, settings: &Settings) -> bool {
+    let listed = settings.trusted_headers.iter().map(String::as_str);
+    listed.chain(["x-forwarded-for", "x-forwarded-proto"]).any(|trusted| name.eq_ignore_ascii_case(trusted))
 }
 
 /// Removes the backend's hop-by-hop fields, before the router adds its own. Returns whether trailers may be hop-by-hop too.

@@ -211,6 +211,7 @@ pub(crate) fn host(id: &str, zone: &str, capacity: Capacity) -> Host {
         tags: BTreeMap::new(),
         address: String::new(),
         addresses: Vec::new(),
+        public_addresses: Vec::new(),
         port: None,
         subnet: String::new(),
         version: String::new(),

@@ -34,7 +34,7 @@ use crate::changes::{self, datastores, formations, images};
 use crate::endpoints;
 use crate::endpoints::access::{keys, oidc, tokens};
 use crate::endpoints::apps::{self, links};
-use crate::endpoints::cluster::{alerts, host_timeouts, log_retention, network, route_timeouts, sinks};
+use crate::endpoints::cluster::{alerts, entry, host_timeouts, log_retention, network, route_timeouts, sinks};
 use crate::endpoints::images::{artifacts, registries};
 use crate::endpoints::jobs::tasks;
 use crate::limits::{LINKS_MAX, RESOURCES_MAX, TASKS_MAX, TOKENS_MAX};
@@ -71,6 +71,7 @@ pub(crate) fn restore(controller: &Controller, call: &Call, object: &BackupObjec
         }
         BackupObject::Repository { app, repository } => target.repository(app, repository),
         BackupObject::Registries(record) => target.registries(record),
+        BackupObject::NameServers { domains } => entry::restore(controller, call, domains),
         BackupObject::RouteTimeouts(timeouts) => route_timeouts::restore(controller, call, *timeouts),
         BackupObject::Connection(record, state) => target.connection(record, state),
         BackupObject::Oidc(record) => oidc::restore(controller, call, record),

@@ -11,6 +11,7 @@ fn every_answer_of_our_own_is_in_the_catalogue() {
         Fault::NoRoute,
         Fault::NoBackend,
         Fault::Starting,
+        Fault::Blocked,
         Fault::Refused,
         Fault::Gone,
         Fault::Upgrade,

@@ -1,0 +1,141 @@
+//! Collects the places of apps' jobs and data for [`controller_core::host_loss`].
+
+use std::collections::BTreeMap;
+
+use api::cell::{CLUSTER, FORMATIONS, HOST_TIMEOUTS};
+use api::controller as endpoints;
+use api::entry::EntryStatus;
+use api::standbys::{STANDBYS, StandbyStatus};
+use controller_core::host_loss::{self, Cluster, Part, PartKind, StandbyCopy};
+use rpc_server::serve::{Call, Service};
+use stdx::IntoTree as _;
+use types::app::{App, Map};
+use types::host::HostTimeouts;
+use types::host_loss::{HostLossReport, LossWarning};
+use types::{ApiError, Fault};
+
+use crate::changes::standbys;
+use crate::changes::volume_moves::with_siblings;
+use crate::records::state::Controller;
+use crate::records::{permissions, resources};
+
+pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {
+    service.on(&endpoints::HOST_LOSS, |c, call, ()| of_all(c, call)).on(&endpoints::APP_HOST_LOSS, |c, call, ()| {
+        let app = c.app(call.param(0))?.value;
+        let standbys = with_siblings(&c.store, &STANDBYS, &app.id)?.into_iter().map(|row| row.value).collect();
+        report(c, &[app], &standbys::statuses(c, standbys)?)
+    })
+}
+
+fn of_all(controller: &Controller, call: &Call) -> Result<HostLossReport, ApiError> {
+    let is_listed = |app: &App| !app.is_system() && app.datastore().is_none() && app.preview.is_none();
+    // Metadata can be large.
+    let mut apps = permissions::apps_of(&controller.store, &call.by().grant, |app| {
+        is_listed(&app).then(|| App { meta: Map::new(), ..app })
+    })?;
+    apps.sort_by(|one, other| one.name.cmp(&other.name));
+    report(
+        controller,
+        &apps,
+        &standbys::statuses(controller, STANDBYS.select(&controller.store, |row| Some(row.value))?)?,
+    )
+}
+
+fn report(controller: &Controller, apps: &[App], standbys: &[StandbyStatus]) -> Result<HostLossReport, ApiError> {
+    let store = &controller.store;
+    let entry = EntryStatus::read(store)?;
+    let voters = api::overview::store(&controller.run_dir).map(|store| store.voters).unwrap_or_default();
+    let cluster = Cluster {
+        hosts: entry.hosts.len(),
+        voters: entry
+            .hosts
+            .iter()
+            .map(|host| host.id.clone())
+            .filter(|id| voters.iter().any(|voter| voter == id.as_str()))
+            .collect(),
+        backup_s: api::backup_tables::settings(store)?
+            .filter(|settings| !settings.read_only)
+            .map(|settings| settings.schedule.every_s),
+    };
+    let mut report = HostLossReport { apps: Vec::new(), warnings: Vec::from_iter(host_loss::two_voters(&cluster)) };
+    if cluster.hosts > 1 && !entry.follows_hosts() && !controller.domain()?.ends_with("localhost") {
+        let message = "unless a load balancer checks the hosts, visitors keep going to a dead one".to_owned();
+        report.warnings.push(LossWarning {
+            code: Fault::EntryStatic,
+            message,
+            command: "slipway domain serve".to_owned(),
+        });
+    }
+    let timeouts = HOST_TIMEOUTS.select(store, |row| Some((row.id, row.value)))?.into_iter().into_map();
+    for app in apps {
+        let parts = parts(controller, app, standbys, &timeouts)?;
+        report.warnings.extend(parts.iter().filter_map(|part| host_loss::shared_host(&cluster, &app.name, part)));
+        report.apps.extend(host_loss::of_app(&cluster, &app.name, &parts));
+    }
+    Ok(report)
+}
+
+fn parts(
+    controller: &Controller,
+    app: &App,
+    standbys: &[StandbyStatus],
+    timeouts: &BTreeMap<String, HostTimeouts>,
+) -> Result<Vec<Part>, ApiError> {
+    let store = &controller.store;
+    let timeout_s = |id: &str| [id, CLUSTER].iter().find_map(|id| timeouts.get(*id)?.timeout_s);
+    let mut parts = Vec::new();
+    let mut volumes =
+        api::cell::volumes_of(store, &app.id)?.into_iter().map(|(name, row)| (name, row.value)).into_map();
+    let formation = app
+        .release
+        .as_ref()
+        .map(|release| FORMATIONS.get(store, &[app.id.as_str(), release.as_str()]))
+        .transpose()?
+        .flatten();
+    let jobs = controller.view.claims(store, &app.id)?;
+    for (kind, process) in
+        formation.iter().flat_map(|row| &row.value.processes).filter(|(_, process)| process.count > 0)
+    {
+        let spec = &process.template.spec;
+        // Its jobs are where their volumes are, which may be those of another service of its project.
+        for mount in spec.volumes.iter().filter(|mount| !mount.volume.is_of(&app.id)) {
+            volumes.extend(
+                api::cell::VOLUMES.get(store, &[mount.volume.as_str()])?.map(|row| (mount.volume.clone(), row.value)),
+            );
+        }
+        if spec.volumes.iter().all(|mount| mount.each_host) {
+            let own = jobs.iter().filter(|job| job.process_type == *kind && job.release == app.release);
+            let hosts = own.filter_map(|job| job.host_id.clone()).collect();
+            let timeout_s = timeouts.get(app.id.as_str()).and_then(|own| own.of(kind)).or(timeout_s(CLUSTER));
+            parts.push(Part::new(
+                kind.to_string(),
+                PartKind::Jobs { is_service: spec.service.is_some() },
+                hosts,
+                timeout_s,
+            ));
+        }
+    }
+    for (name, home) in volumes.into_iter().filter(|(name, home)| !home.is_disposable(name.as_str())) {
+        let copy = standbys.iter().find(|status| status.standby.volumes.contains(&name)).map(|status| StandbyCopy {
+            lag_s: status.report.lag_ms.map(|lag_ms| lag_ms.div_ceil(1_000)),
+            lag_max_s: status.standby.lag_max().as_secs(),
+            max_loss_s: status.standby.max_loss_s,
+        });
+        parts.push(Part::new(
+            name.within(&app.id).to_owned(),
+            PartKind::Volume(copy),
+            vec![home.host],
+            timeout_s(app.id.as_str()),
+        ));
+    }
+    for resource in resources::of_app(store, &app.id)? {
+        let id = resource.value.id.as_str();
+        let Some(wanted) = api::datastore::WANTED.get(store, &[id, api::datastore::WANTED_ID])?.map(|row| row.value)
+        else {
+            continue;
+        };
+        let hosts = wanted.seats.into_values().map(|slot| slot.host).collect();
+        parts.push(Part::new(format!("{id:.8}"), PartKind::Datastore(wanted.kind), hosts, timeout_s(id)));
+    }
+    Ok(parts)
+}

@@ -1,0 +1,84 @@
+//! The operator's program that receives the live addresses: `HOOK ADDRESS...`. Of the live hosts that have it, the first one runs it.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use api::entry::{EntryStatus, LIVE, SETTINGS};
+use containerd_lite::Agent;
+use os::signal::Shutdown;
+use store_client::StoreClient;
+use types::Fault;
+
+use crate::config::Config;
+
+/// The hook's file name, in the directory of the configuration. The hook runs as root, so no API may set its path.
+const FILE: &str = "address-hook";
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The first and the longest delay before a hook that has failed is run again.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+const RETRY_DELAY_MAX: Duration = Duration::from_mins(1);
+/// The name of the host's warning.
+const CONDITION: &str = "address-hook";
+
+pub(super) fn path(config: &Config) -> PathBuf {
+    let path = config.file.with_file_name(FILE);
+    std::path::absolute(&path).unwrap_or(path)
+}
+
+pub(super) fn start(config: &Config, agent: &Agent, store: &StoreClient, shutdown: &Shutdown) -> Result<()> {
+    let (config, agent, store, shutdown) = (config.clone(), agent.clone(), store.clone(), shutdown.clone());
+    os::thread::spawn("address-hook", move || {
+        while !path(&config).exists() {
+            if shutdown.wait_for(super::IDLE_INTERVAL) {
+                return;
+            }
+        }
+        if let Err(error) = follow(&config, &agent, &store, &shutdown) {
+            agent.set_condition(CONDITION, Some(Fault::AddressHookFailed.stamp(&format!("{error:#}"))));
+        }
+    })?;
+    Ok(())
+}
+
+fn follow(config: &Config, agent: &Agent, store: &StoreClient, shutdown: &Shutdown) -> Result<()> {
+    let changed = store.changed(&[LIVE.prefix(), SETTINGS.prefix()], shutdown)?;
+    let (mut told, mut delay) = (BTreeSet::new(), None);
+    loop {
+        let _ = changed.wait(delay.unwrap_or(Duration::from_hours(1)));
+        if shutdown.asked() {
+            return Ok(());
+        }
+        // The read needs a quorum, so a host that is cut off does not undo what its successor has set.
+        let Ok(status) = EntryStatus::read(store) else {
+            delay = Some(super::RETRY_DELAY);
+            continue;
+        };
+        let own = status.hosts.iter().find(|host| host.has_hook).filter(|host| host.id == config.host);
+        let live = if own.is_some() { status.live_addresses() } else { BTreeSet::new() };
+        let outcome = own.filter(|_| live != told).map_or(Ok(()), |own| run(config, &own.addresses, &live, shutdown));
+        told = if outcome.is_ok() { live } else { BTreeSet::new() };
+        delay = outcome
+            .is_err()
+            .then(|| delay.map_or(RETRY_DELAY, |delay| (2 * delay).clamp(RETRY_DELAY, RETRY_DELAY_MAX)));
+        agent
+            .set_condition(CONDITION, outcome.err().map(|error| Fault::AddressHookFailed.stamp(&format!("{error:#}"))));
+    }
+}
+
+/// Its output goes to the daemon's log and not into the error: it may hold a DNS provider's keys.
+fn run(config: &Config, own: &[IpAddr], live: &BTreeSet<IpAddr>, shutdown: &Shutdown) -> Result<()> {
+    let path = path(config);
+    let mut command = Command::new(&path);
+    command.args(live.iter().map(ToString::to_string)).env("SLIPWAY_HOST", config.host.as_str());
+    command.env("SLIPWAY_HOST_ADDRESSES", Vec::from_iter(own.iter().map(ToString::to_string)).join(" "));
+    log::info!(addresses:? = live; "running the address hook");
+    match acme::run_hook(&mut command, TIMEOUT, shutdown).with_context(|| format!("run {}", path.display()))? {
+        Some(status) if status.success() => Ok(()),
+        Some(status) => bail!("{} ended with {status}", path.display()),
+        None => bail!("{} did not end within {} s", path.display(), TIMEOUT.as_secs()),
+    }
+}

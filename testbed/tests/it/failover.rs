@@ -1,0 +1,177 @@
+//! The loss of any one of three hosts: the entry point, Redis, MariaDB and standby volumes.
+
+use std::os::unix::fs::PermissionsExt as _;
+
+use testbed::cluster::{HTTP_PORT, Options};
+use testbed::http::Connection;
+use testbed::scenario::failover::internet::{DOMAIN, Internet, Resolver};
+use testbed::scenario::failover::{self, engines, entry, volumes};
+use testbed::scenario::pg::PATIENCE;
+use testbed::{Cluster, Hosts};
+use testkit::wait_until;
+
+fn run(host: &Cluster, line: &str) -> testbed::shell::Output {
+    host.slipway(&Vec::from_iter(line.split(' ')))
+}
+
+fn await_output(host: &Cluster, line: &str, texts: &[&str]) {
+    let has_all = || Some(run(host, line).to_string()).filter(|output| texts.iter().all(|text| output.contains(text)));
+    assert!(testkit::wait_for(PATIENCE, has_all).is_some(), "{texts:?} in {}", run(host, line));
+}
+
+fn readiness(host: &Cluster) -> u16 {
+    Connection::open(&host.net, HTTP_PORT, PATIENCE)
+        .unwrap()
+        .get("any.test", "/.well-known/slipway-ready")
+        .unwrap()
+        .status
+}
+
+fn install_hook(host: &Cluster, body: &str) {
+    let (draft, path) = (host.path("address-hook.new"), host.path("address-hook"));
+    std::fs::write(&draft, format!("#!/bin/sh\n{body}\n")).unwrap();
+    std::fs::set_permissions(&draft, std::fs::Permissions::from_mode(0o755)).unwrap();
+    std::fs::rename(draft, path).unwrap();
+}
+
+/// Wait until the first host's name server and hook have the addresses of these hosts.
+fn await_addresses(hosts: &Hosts, internet: &Internet, live: &[usize]) {
+    let mut expected = Vec::from_iter(live.iter().map(|place| hosts.hosts[*place].net.address()));
+    expected.sort();
+    let mut expected = Vec::from_iter(expected.iter().map(ToString::to_string));
+    let hooked = || std::fs::read_to_string(hosts.hosts[0].path("hooked")).ok();
+    wait_until("the hook", PATIENCE, || (hooked()?.trim() == expected.join(" ")).then_some(()));
+    expected.sort();
+    for transport in ["+notcp", "+tcp"] {
+        let answers = || internet.dig(hosts.hosts[0].net.address(), &format!("x.{DOMAIN} A {transport}"));
+        wait_until("the live addresses", PATIENCE, || (answers() == expected).then_some(()));
+    }
+}
+
+#[test]
+fn cluster_is_the_name_server_of_its_domain_and_leaves_dead_hosts_out() {
+    let mut hosts =
+        Hosts::start_with(&vec![Options { layers: Some(&["run", "git", "static"]), ..Options::default() }; 3]);
+    let names = ["host1", &hosts.hosts[1].net.name, &hosts.hosts[2].net.name].map(str::to_owned);
+    let [one, two, three] = [0, 1, 2].map(|place| hosts.hosts[place].net.address());
+    let host = &hosts.hosts[0];
+    entry::deploy_site(host);
+    let mut internet = Internet::start(&hosts, Resolver::Unbound);
+    assert!(run(host, "domain serve").stderr.contains("slipway.localhost cannot be delegated"));
+    let _ = run(host, &format!("domain set {DOMAIN}")).ok();
+    await_output(host, "info --app site", &["no downtime, no data lost", "(entry_static)"]);
+    let early = run(host, "domain serve --wait 1");
+    assert!(
+        early.code != 0 && early.stderr.contains("has no NS records") && early.stderr.contains("(delegation_wrong)"),
+        "{early}"
+    );
+    let records = internet.delegate(host);
+    internet.publish(&format!("{records}one A {one}\nall A {one}\nall A {two}\nall A {three}\n"));
+    internet.certify(host);
+    assert_eq!(entry::certified_previews(host, &internet, 2), [format!("*.{DOMAIN}")]);
+    let _ = run(host, "acme off").ok();
+    for name in ["one", "all"] {
+        let _ = run(host, &format!("route add {name}.example.test --app site")).ok();
+    }
+    await_output(
+        host,
+        "doctor",
+        &[
+            "is delegated to the hosts",
+            "one.example.test points only at host1",
+            "(domain_at_one_host)",
+            "nothing is wrong",
+        ],
+    );
+
+    install_hook(host, "exit 3");
+    await_output(host, "status", &["(address_hook_failed)"]);
+    install_hook(host, &format!("echo \"$@\" >{}", host.path("hooked").display()));
+    await_addresses(&hosts, &internet, &[0, 1, 2]);
+    assert_eq!(readiness(&hosts.hosts[1]), 200);
+    let _ = run(host, &format!("host drain {}", names[1])).ok();
+    await_addresses(&hosts, &internet, &[0, 2]);
+    assert_eq!(readiness(&hosts.hosts[1]), 503);
+    let _ = run(host, &format!("host undrain {}", names[1])).ok();
+
+    // An app whose volume is on the dead host fails at once, and `info` has said so.
+    let notes = testbed::App::from_files(host, "notes", &[("index.html", "notes")]);
+    let _ = run(host, &format!("volume create data --host {} --app notes", names[2])).ok();
+    let _ = run(host, "volume attach data web /data --app notes").ok();
+    notes.deploy(&[]);
+    await_output(
+        host,
+        "info --app notes",
+        &[&format!("host {}: down until an operator acts", names[2]), "slipway volume standby data"],
+    );
+    await_addresses(&hosts, &internet, &[0, 1, 2]);
+    let visitor = internet.visit("site", &["/"]);
+    let cut_ms = entry::unplug(&mut hosts, 2, &visitor);
+    assert!(
+        visitor.since(cut_ms).iter().filter_map(|visit| visit.error.as_ref()).all(|error| !error.starts_with("lookup"))
+    );
+    drop(visitor);
+    await_addresses(&hosts, &internet, &[0, 1]);
+    let blocked = hosts.hosts[0].get_host(&format!("notes.{DOMAIN}")).unwrap();
+    assert!(testkit::codes::record_in(&blocked.body).contains("code app_blocked"), "{blocked:?}");
+    await_output(&hosts.hosts[0], "doctor", &[&format!("all.example.test points at {three}"), "(domain_at_dead_host)"]);
+
+    // Without a quorum, and across a restart, the last answer stays.
+    hosts.cut(0, None);
+    hosts.restart_daemon(0).unwrap();
+    await_addresses(&hosts, &internet, &[0, 1]);
+}
+
+#[test]
+fn cluster_fails_redis_and_mariadb_over_when_their_host_loses_power() {
+    let mut hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
+    failover::deploy_shop(&hosts.hosts[0], &["redis", "mysql"]);
+    engines::run(&mut hosts, 1, &["power"], 1);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_fails_redis_and_mariadb_over_at_every_fault() {
+    let mut hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
+    failover::deploy_shop(&hosts.hosts[0], &["redis", "mysql"]);
+    engines::run(&mut hosts, 4, &engines::FAULTS[1..], 1);
+}
+
+#[test]
+fn cluster_promotes_a_standby_volume_when_its_host_loses_power() {
+    let mut hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
+    volumes::deploy(&hosts.hosts[0], 5);
+    volumes::run(&mut hosts, 1, &["mid-pass"], 1);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_tells_of_a_standby_that_is_behind_or_waits_and_survives_two_faults() {
+    let mut hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
+    volumes::deploy(&hosts.hosts[0], 5);
+    volumes::run(&mut hosts, 2, &["both", "partition"], 1);
+    let _ = volumes::volume(&hosts.hosts[0], &["standby", "data", "--manual"]).ok();
+    let standby = volumes::protected(&hosts.hosts[0]).standby;
+    let [source, target] = [&standby.from, standby.to.as_ref().unwrap()].map(|host| hosts.place(host.as_str()));
+    let other = 3 - source - target;
+    hosts.cut(source, Some(target));
+    await_output(&hosts.hosts[other], "status", &["is more than 15 s behind", "(standby_behind)"]);
+    hosts.heal();
+    let last = volumes::last_note(&hosts.hosts[other], os::clock::now()).0;
+    let _ = volumes::protected(&hosts.hosts[other]);
+    hosts.unplug(source);
+    await_output(&hosts.hosts[other], "info --app notes", &["slipway volume promote data"]);
+    let _ = volumes::volume(&hosts.hosts[other], &["promote", "data", "--yes"]).ok();
+    assert_eq!(volumes::last_note(&hosts.hosts[other], os::clock::now()).0, last);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_serves_every_page_after_a_host_is_destroyed_and_replaced() {
+    let mut hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
+    failover::deploy_shop(&hosts.hosts[0], &["postgres", "redis", "mysql"]);
+    entry::add_uploads(&hosts.hosts[0]);
+    let mut internet = Internet::start(&hosts, Resolver::Bind);
+    internet.delegate(&hosts.hosts[0]);
+    entry::replace_hosts(&mut hosts, &internet, &[0]);
+}
