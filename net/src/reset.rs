@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn root_only_connections_to_the_given_servers_are_aborted() {
-        if !nix::unistd::geteuid().is_root() {
+        if !testkit::root::granted("root_only_connections_to_the_given_servers_are_aborted") {
             return;
         }
         let body = || {

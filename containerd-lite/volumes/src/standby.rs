@@ -115,6 +115,3 @@ impl StandbyCopy<'_> {
         Ok(())
     }
 }
-
-#[cfg(test)]
-mod tests;

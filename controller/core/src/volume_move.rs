@@ -236,3 +236,35 @@ fn held(observed: &Observed) -> Step {
         _ => Step::Retry(Cause::JobsRun),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn promotion_waits_for_the_old_jobs_and_never_falls_back_to_the_source() {
+        let stopped = Observed {
+            phase: MovePhase::Stopping,
+            in_phase: Duration::from_secs(3_600),
+            obstacle: None,
+            is_held: true,
+            users: Users::None,
+            transfer: Transfer::Closed,
+            may_retry: true,
+            failures: 99,
+            stops: 99,
+            for_drain: false,
+            jobs_are_up: false,
+        };
+        for (observed, expected) in [
+            (stopped, Step::Seal),
+            (Observed { users: Users::Running, ..stopped }, Step::Wait),
+            (Observed { phase: MovePhase::Installing, ..stopped }, Step::Switch),
+            (Observed { phase: MovePhase::Installing, may_retry: false, ..stopped }, Step::Wait),
+            (Observed { is_held: false, ..stopped }, Step::Fail(Cause::Interrupted)),
+            (Observed { obstacle: Some(Obstacle::Permanent), ..stopped }, Step::Fail(Cause::Obstacle)),
+        ] {
+            assert_eq!(next_of_promotion(&observed), expected, "{observed:?}");
+        }
+    }
+}

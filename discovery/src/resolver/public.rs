@@ -73,7 +73,7 @@ impl NameServer {
                     let _ = os::thread::spawn("names-client", move || drop((server.serve_tcp(&stream), slot)));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    drop(shutdown.wait_readable(listener.as_fd(), IDLE_TIMEOUT))
+                    let _ = shutdown.wait_readable(listener.as_fd(), IDLE_TIMEOUT);
                 }
                 Err(_) => os::clock::pause(SHUTDOWN_CHECK),
             }

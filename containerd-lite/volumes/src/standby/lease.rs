@@ -133,3 +133,25 @@ impl Volumes {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lease_ends_before_the_stores_and_outlasts_its_file() {
+        let dir = testkit::TempDir::new("leases");
+        let volume = VolumeName::parse("data").unwrap();
+        let leases = Leases::open(dir.path()).unwrap();
+        let mut watch = Watch::new(vec![leases.path(&volume)]);
+        let at = Duration::from_secs;
+        assert_eq!(watch.left(at(100)), None);
+        leases.renew(&volume, at(100)).unwrap();
+        assert!(watch.left(at(100)).unwrap() < LEASE_TTL);
+        let leases = Leases::open(dir.path()).unwrap();
+        assert!(!leases.is_held(&volume));
+        assert_eq!(watch.left(at(100) + LEASE_TTL), Some(Duration::ZERO), "a new daemon does not free the job");
+        leases.write(&volume, RELEASED).unwrap();
+        assert_eq!(watch.left(at(200)), None);
+    }
+}

@@ -231,3 +231,6 @@ impl Receiver<'_> {
         self.journal.recover(self.cut, &mut self.copy)
     }
 }
+
+#[cfg(test)]
+mod tests;

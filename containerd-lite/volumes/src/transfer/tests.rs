@@ -72,7 +72,7 @@ impl Pair {
 }
 
 /// The attributes and content of each entry, and the first name of its inode.
-fn listing(top: &Path) -> BTreeMap<PathBuf, String> {
+pub(super) fn listing(top: &Path) -> BTreeMap<PathBuf, String> {
     let mut lines = BTreeMap::new();
     let mut first_names = BTreeMap::new();
     for path in entries(top) {
@@ -149,7 +149,7 @@ fn transfer_sends_only_changed_blocks_also_after_an_interruption() {
 }
 
 /// Make one random change below `top`. Changes that the file system refuses are skipped.
-fn change(top: &Path, outside: &Path, rng: &mut Rng) {
+pub(super) fn change(top: &Path, outside: &Path, rng: &mut Rng) {
     let all = entries(top);
     let dirs: Vec<&PathBuf> = all.iter().filter(|path| fs::symlink_metadata(path).unwrap().is_dir()).collect();
     let new = dirs[rng.index(dirs.len())].join(["a", "b", "c", "é\n"][rng.index(4)]);
