@@ -163,9 +163,9 @@ impl<R: Read> Read for Content<R> {
 }
 
 /// Reads without a timeout, because the primary may write its whole backup to disk first, until a newer order arrives.
-struct Patient<'a>(&'a Site, TcpStream);
+struct UntimedReader<'a>(&'a Site, TcpStream);
 
-impl Read for Patient<'_> {
+impl Read for UntimedReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             self.0.go_on().map_err(io::Error::other)?;
@@ -186,7 +186,7 @@ pub(crate) fn fetch_copy(
 ) -> Result<()> {
     let stream = request(site, address, epoch, Verb::Copy).tried("connect to the primary")?;
     stream.set_read_timeout(Some(HEALTH_CHECK_INTERVAL)).tried("connect to the primary")?;
-    let unpacked = unpack(&mut Content { input: Patient(site, stream), left: Some(0) });
+    let unpacked = unpack(&mut Content { input: UntimedReader(site, stream), left: Some(0) });
     site.go_on().and(unpacked)
 }
 

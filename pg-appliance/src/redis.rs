@@ -131,6 +131,16 @@ impl Redis {
         format!("on resetpass{passwords} {APP_RULES}")
     }
 
+    /// Apps can read this password with `CONFIG GET`. Its user can only download the data, as they can, and it changes with their logins.
+    fn replication_password(&self) -> String {
+        self.site.password(&format!("replicas of {:?}", self.view.as_ref().map(|view| &view.wanted.logins)))
+    }
+
+    /// The name and the ACL rules of the user as which servers replicate.
+    fn replication_user(&self) -> String {
+        format!("{} on resetpass >{} +psync +replconf +ping", peers::REPLICATOR, self.replication_password())
+    }
+
     fn wants_replication(&self) -> bool {
         self.view.as_ref().is_some_and(|view| view.wanted.replicates())
     }
@@ -151,9 +161,9 @@ impl Redis {
                 "--port",
                 &REPLICATION_PORT.to_string(),
                 "--masteruser",
-                ADMIN,
+                peers::REPLICATOR,
                 "--masterauth",
-                &self.client.password,
+                &self.replication_password(),
             ]);
             command.args([
                 "--repl-ping-replica-period",
@@ -297,9 +307,10 @@ impl Appliance for Redis {
 
     fn configure(&mut self, view: &View) -> Result<()> {
         let mut users = format!(
-            "user {ADMIN} on >{} ~* &* +@all\nuser default {}\n",
+            "user {ADMIN} on >{} ~* &* +@all\nuser default {}\nuser {}\n",
             self.client.password,
-            self.default_user(view)
+            self.default_user(view),
+            self.replication_user()
         );
         let logins = self.site.logins(view);
         users.extend(logins.iter().map(|(user, password)| format!("user {user} on >{password} {APP_RULES}\n")));
@@ -319,6 +330,11 @@ impl Appliance for Redis {
             let pairs: String = self.settings.iter().map(|(name, value)| format!(" {name} \"{value}\"")).collect();
             self.client.call(&format!("CONFIG SET{pairs}"))?;
         }
+        if self.server.is_some() && self.replicates {
+            // Established links stay. A new one is retried until both of its members have the same view.
+            self.client.call(&format!("ACL SETUSER {}", self.replication_user()))?;
+            self.client.call(&format!("CONFIG SET masterauth {}", self.replication_password()))?;
+        }
         Ok(())
     }
 
@@ -332,6 +348,9 @@ impl Appliance for Redis {
             // It is unknown which password a default user's connection sent, so all must authenticate again.
             if self.client.call(&format!("ACL DELUSER u{old}"))?.trim_start_matches(':').trim() == "1" {
                 self.client.call("CLIENT KILL USER default")?;
+                if self.replicates {
+                    self.client.call(&format!("CLIENT KILL USER {}", peers::REPLICATOR))?;
+                }
             }
         }
         Ok(())

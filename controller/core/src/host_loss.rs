@@ -1,4 +1,4 @@
-//! Estimates what the loss of a host costs an app, from the places of its jobs and data. `docs/failover.md` has the measurements.
+//! Estimates what the loss of a host costs an app, from the places of its jobs and data. `docs/benchmarks.md` has the measurements.
 
 use alloc::format;
 use alloc::string::{String, ToString as _};

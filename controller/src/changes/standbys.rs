@@ -56,6 +56,21 @@ pub(crate) fn has_lost_directory(store: &StoreClient, standby: &Standby) -> Resu
     Ok(false)
 }
 
+/// Refuse to replace a lost volume while its standby has what is left of it. The copy would follow the replacement.
+pub(crate) fn check_not_needed(store: &StoreClient, app: &AppId, volume: &VolumeName) -> Result<(), ApiError> {
+    let Some(standby) = of_volume(store, app, volume)?.map(|row| row.value) else { return Ok(()) };
+    let Some(to) = &standby.to else { return Ok(()) };
+    if PRESENCE.get(store, &[standby.from.as_str()])?.is_some() && !has_lost_directory(store, &standby)? {
+        return Ok(());
+    }
+    let name = volume.within(app);
+    let error = Fault::Conflict
+        .error(format!("volume {name} has a standby on {to}, which may have newer data than any backup"));
+    Err(error.hint(format!(
+        "`slipway volume promote {name}` uses it, and `slipway volume standby {name} --off` gives it up"
+    )))
+}
+
 /// The age of a copy that can be promoted.
 pub(crate) fn age(controller: &Controller, standby: &Standby) -> Result<Duration, ApiError> {
     let status = statuses(controller, vec![Standby { problem: None, ..standby.clone() }])?.remove(0);

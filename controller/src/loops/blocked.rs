@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::cell::{FORMATIONS, TROUBLE};
+use api::cell::{FORMATIONS, PRESENCE, TROUBLE, VOLUMES};
 use api::discovery::BLOCKED;
-use api::standbys::STANDBYS;
-use controller_core::blocked::{Waiting, fails_after};
+use api::standbys::Standby;
+use controller_core::blocked::{Volumes, Waiting, fails_after};
 use stdx::{Instant, IntoTree as _};
 use store_client::StoreClient;
-use types::{ApiError, AppId, Fault, ServiceName};
+use types::{ApiError, AppId, ServiceName, VolumeName};
 
-use crate::changes::volume_moves::with_siblings;
+use crate::changes::standbys;
 use crate::records::state::Controller;
 
 /// Interval between rounds while any job is blocked, or after an error.
@@ -65,7 +65,6 @@ fn services(controller: &Controller, app: &AppId) -> Result<BTreeMap<ServiceName
     let store = &controller.store;
     let troubles = TROUBLE.list(store, &[app.as_str()])?.0;
     let claims = controller.view.claims(store, app)?;
-    let is_promoted = is_promoted_automatically(store, app)?;
     let mut all = BTreeMap::<ServiceName, Waiting>::new();
     for formation in FORMATIONS.list(store, &[app.as_str()])?.0.into_iter().map(|row| row.value) {
         let trouble = troubles.iter().find(|row| row.value.release == formation.release);
@@ -73,20 +72,28 @@ fn services(controller: &Controller, app: &AppId) -> Result<BTreeMap<ServiceName
             let Some(service) = &process.template.spec.service else { continue };
             let waiting = all.entry(service.name.clone()).or_default();
             waiting.wanted += process.count;
-            waiting.is_promoted = is_promoted;
-            waiting.has_jobs |= claims.iter().any(|job| job.process_type == *kind);
-            if let Some(condition) =
-                trouble.and_then(|row| row.value.processes.get(kind)).filter(|condition| condition.blocked > 0)
-            {
-                waiting.blocked += condition.blocked;
-                waiting.reason = Fault::stamped(&condition.reason);
+            for mount in process.template.spec.volumes.iter().filter(|mount| !mount.each_host) {
+                waiting.volumes = waiting.volumes.max(state_of(store, app, &mount.volume)?);
             }
+            waiting.has_jobs |= claims.iter().any(|job| job.process_type == *kind);
+            waiting.blocked +=
+                trouble.and_then(|row| row.value.processes.get(kind)).map_or(0, |condition| condition.blocked);
         }
     }
     Ok(all)
 }
 
-fn is_promoted_automatically(store: &StoreClient, app: &AppId) -> Result<bool, ApiError> {
-    let mut standbys = with_siblings(store, &STANDBYS, app)?.into_iter().map(|row| row.value);
-    Ok(standbys.any(|standby| standby.max_loss_s.is_some() && standby.to.is_some() && standby.problem.is_none()))
+fn state_of(store: &StoreClient, app: &AppId, volume: &VolumeName) -> Result<Volumes, ApiError> {
+    let takes_over =
+        |standby: &Standby| standby.max_loss_s.is_some() && standby.to.is_some() && standby.problem.is_none();
+    Ok(match VOLUMES.get(store, &[volume.as_str()])?.map(|row| row.value) {
+        None => Volumes::Usable,
+        Some(home) if home.held.is_some() => Volumes::Pending,
+        Some(home) if home.missing => Volumes::Lost,
+        Some(home) if PRESENCE.get(store, &[home.host.as_str()])?.is_some() => Volumes::Usable,
+        Some(_) if standbys::of_volume(store, app, volume)?.is_some_and(|row| takes_over(&row.value)) => {
+            Volumes::Pending
+        }
+        Some(_) => Volumes::Lost,
+    })
 }

@@ -201,12 +201,15 @@ fn regroup(
     let store = &controller.store;
     let mut standby = row.value.clone();
     let mut first = None;
+    let mut is_needed = false;
     for volume in &standby.volumes {
         let home = VOLUMES.get(store, &[volume.as_str()])?.filter(|home| !home.value.unwanted);
+        // The copy is all that is left of a volume on a silent host.
+        is_needed |= observed.source != Source::Up && home.as_ref().is_some_and(|home| home.value.host == standby.from);
         first = first.or(home.map(|home| (volume.clone(), home.value.host)));
     }
     let Some((first, host)) = first else { return update(controller, row, None) };
-    if observed.source != Source::Up && host == standby.from {
+    if is_needed {
         return Ok(());
     }
     // A volume stays in the copy when a job no longer mounts it. A restore from a backup may have put it on another host.

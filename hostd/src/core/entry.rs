@@ -86,6 +86,10 @@ pub(crate) fn judge_delegation(
             Some(_) => None,
         }));
     }
+    for host in status.hosts.iter().filter(|host| host.addresses.iter().any(|address| status.is_behind_nat(*address))) {
+        let id = &host.id;
+        all.push(format!("{id} has no public address for {domain}, and gets no visitors; `slipway domain serve --address {id}=ADDRESS` sets it"));
+    }
     let named = listed.values().flatten().filter_map(|address| Some(&host_at(status, *address)?.id)).into_set();
     if named.len() < status.hosts.len().min(3) {
         let missing =
@@ -132,6 +136,13 @@ mod tests {
         assert_eq!(live(&[1, 3], &[1, 2, 3]), addresses(&[1, 3]));
         assert_eq!(live(&[], &[2, 9]), addresses(&[2]));
         assert_eq!(live(&[], &[9]), addresses(&[1, 2, 3]));
+        let mut joined = status(&[1, 2, 3]);
+        joined.hosts[2].addresses = vec![[10, 0, 0, 3].into()];
+        assert_eq!(
+            zones(&joined, &Zones::default(), BTreeSet::new()).live,
+            addresses(&[1, 2]),
+            "a new host behind NAT"
+        );
     }
 
     #[test]

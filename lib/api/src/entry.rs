@@ -126,10 +126,18 @@ impl EntryStatus {
         Ok(EntryStatus { hosts: hosts.collect(), settings })
     }
 
-    /// The addresses of the live hosts.
+    /// The addresses of the live hosts, without those of [`EntryStatus::is_behind_nat`].
     #[must_use]
     pub fn live_addresses(&self) -> BTreeSet<IpAddr> {
-        self.hosts.iter().filter(|host| host.is_live).flat_map(|host| host.addresses.iter().copied()).into_set()
+        let live = self.hosts.iter().filter(|host| host.is_live).flat_map(|host| host.addresses.iter().copied());
+        live.filter(|address| !self.is_behind_nat(*address)).into_set()
+    }
+
+    /// Whether an address is private although a host has a public one of that IP version. Visitors then cannot reach it.
+    #[must_use]
+    pub fn is_behind_nat(&self, address: IpAddr) -> bool {
+        let mut all = self.hosts.iter().flat_map(|host| &host.addresses);
+        !is_public(address) && all.any(|other| is_public(*other) && other.is_ipv4() == address.is_ipv4())
     }
 
     /// The hosts that the parent zone is to name.

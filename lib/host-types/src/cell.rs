@@ -503,11 +503,11 @@ impl VolumeHome {
 pub fn lost_volume_message(name: &str, fate: &str) -> String {
     alloc::format!(
         "volume {name} {fate}; `slipway volume restore {name} --from-backup` restores it, and `slipway volume \
-         decommission {name}` replaces it with an empty one"
+         decommission {name}` replaces it with an empty one; with a standby, run `slipway volume promote {name}`"
     )
 }
 
-/// The engine of a job that is the only member of a datastore without a log. Its volume has the writes since its last backup.
+/// The engine of a job that is a member of a datastore without a log. Only members have the writes since its last backup.
 #[must_use]
 pub fn engine_without_log(spec: &JobSpec) -> Option<&'static Engine> {
     let kind = spec.env.get("DATASTORE_KIND").filter(|_| spec.platform == PlatformAccess::MemberApi)?;
@@ -519,7 +519,7 @@ pub fn engine_without_log(spec: &JobSpec) -> Option<&'static Engine> {
 pub fn lost_mount_message(spec: &JobSpec, name: &str, fate: &str) -> String {
     match engine_without_log(spec) {
         Some(engine) => alloc::format!(
-            "volume {name} {fate}; `slipway {} restore --from-backup --no-backup --app {}` restores the latest backup",
+            "volume {name} {fate}; if no other member runs, `slipway {} restore --from-backup --no-backup --app {}` restores the latest backup",
             engine.command,
             spec.app_name
         ),

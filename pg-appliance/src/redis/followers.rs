@@ -1,6 +1,7 @@
 //! On a replicated primary: one thread for each other member, which checks that it has the primary's writes on disk.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use os::signal::Shutdown;
@@ -38,15 +39,14 @@ impl Followers {
             None => sync == Some(*id),
         });
         for member in view.members.values().filter(|member| member.report.id.seat != site.member.seat) {
-            let key = (member.report.id, member.address.clone());
-            if !self.0.contains_key(&key) {
+            if let Entry::Vacant(entry) = self.0.entry((member.report.id, member.address.clone())) {
                 let shutdown = Shutdown::new();
                 let check = Check {
                     client: Client::new(site, super::SOCKET),
-                    follower: key.clone(),
+                    follower: entry.key().clone(),
                     window: Arc::clone(window),
                 };
-                self.0.insert(key, Running(shutdown.clone()));
+                entry.insert(Running(shutdown.clone()));
                 os::thread::spawn("follower", move || check.run(&shutdown)).tried("start a thread")?;
             }
         }

@@ -34,7 +34,7 @@ fn blockage_of(draft: &Draft<'_>, spec: &JobSpec, mount: &VolumeMount) -> Option
     let name = mount.volume.within(&spec.app);
     if fault == Fault::VolumeElsewhere && engine_without_log(spec).is_some() {
         let next = format!(
-            "if it is lost for good, `slipway host remove {host} --force` gives its data up for the latest backup, if there is one"
+            "if it is lost for good, `slipway host remove {host} --force` gives its data up for that of another member, or else the latest backup"
         );
         return Some(fault.stamp(&format!("volume {name} {fate}; {next}")));
     }

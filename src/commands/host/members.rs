@@ -182,7 +182,22 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
     let mut volumes = holdings::of_host(&store, host)?;
     // The primary has everything, and the controller creates another replica.
     volumes.retain(|volume| !volume.member.is_some_and(|member| member.is_replica));
-    let volumes = volumes.into_iter().map(|volume| volume.name).collect::<Vec<_>>().join(", ");
+    let standbys = api::standbys::STANDBYS.select(&store, |row| Some(row.value))?;
+    let has_copy =
+        |held: &&holdings::Holding| standbys.iter().any(|one| one.to.is_some() && one.volumes.contains(&held.volume));
+    let copied = Vec::from_iter(volumes.iter().filter(has_copy).map(|held| held.name.as_str())).join(", ");
+    if !copied.is_empty() && !force {
+        let error =
+            Fault::HostHasVolumes.error(format!("volumes on {host} have a standby that has not taken over: {copied}"));
+        bail!(error.hint("`slipway volume promote NAME` starts their jobs on it"));
+    }
+    let mut lost = Vec::from_iter(volumes.iter().filter(|held| !has_copy(held)).map(|held| held.name.clone()));
+    for standby in standbys.iter().filter(|one| one.to.as_ref().is_some_and(|to| to.as_str() == host)) {
+        if PRESENCE.get(&store, &[standby.from.as_str()])?.is_none() {
+            lost.push(format!("the standby of {}, whose volume is on the silent {}", standby.name(), standby.from));
+        }
+    }
+    let volumes = lost.join(", ");
     if !volumes.is_empty() && !force {
         return Err(Fault::HostHasVolumes.error(format!("volumes on {host} would be lost: {volumes}")).into());
     }
@@ -204,6 +219,11 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
     // The records of its volumes stay, so that their jobs do not start on empty ones.
     let mut txn = Txn::new().delete(&trust::HOSTS.key(&[host])).delete(&HOSTS.key(&[host]));
     txn = txn.delete(&api::encryption::REPORTS.key(&[host]));
+    // Another machine may join under its name.
+    let mut entry = api::entry::EntrySettings::read(&store)?;
+    if entry.addresses.remove(&host.parse()?).is_some() {
+        txn = api::entry::SETTINGS.put_in(txn, &[api::objects::LATEST], &entry);
+    }
     for row in SUBNETS.list(&store, &[])?.0.iter().filter(|row| row.value.as_str() == host) {
         let until = os::clock::wall().unix_millis() + u64::try_from(QUARANTINE.as_millis())?;
         txn = RESTING.put_in(txn.delete(&SUBNETS.key(&[&row.id])), &[&row.id], &until);
@@ -211,6 +231,11 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
     let _ = store.txn(txn, Repeat::Harmless)?;
     term::out(&format!("Removed {host}; it can only come back with a new token"));
     note_name_servers(&store);
+    if !copied.is_empty() {
+        term::note(&format!(
+            "only a standby is left of {copied}; `slipway volume promote NAME` starts their jobs on it"
+        ));
+    }
     if !volumes.is_empty() {
         term::note(&format!("lost with it: {volumes}"));
         term::note(

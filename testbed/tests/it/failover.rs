@@ -105,12 +105,12 @@ fn cluster_is_the_name_server_of_its_domain_and_leaves_dead_hosts_out() {
         &[&format!("host {}: down until an operator acts", names[2]), "slipway volume standby data"],
     );
     await_addresses(&hosts, &internet, &[0, 1, 2]);
-    let visitor = internet.visit("site", &["/"]);
-    let cut_ms = entry::unplug(&mut hosts, 2, &visitor);
+    let browser = internet.visit("site", &["/"]);
+    let cut_ms = entry::unplug(&mut hosts, 2, &browser);
     assert!(
-        visitor.since(cut_ms).iter().filter_map(|visit| visit.error.as_ref()).all(|error| !error.starts_with("lookup"))
+        browser.since(cut_ms).iter().filter_map(|visit| visit.error.as_ref()).all(|error| !error.starts_with("lookup"))
     );
-    drop(visitor);
+    drop(browser);
     await_addresses(&hosts, &internet, &[0, 1]);
     let blocked = hosts.hosts[0].get_host(&format!("notes.{DOMAIN}")).unwrap();
     assert!(testkit::codes::record_in(&blocked.body).contains("code app_blocked"), "{blocked:?}");
@@ -127,6 +127,18 @@ fn cluster_fails_redis_and_mariadb_over_when_their_host_loses_power() {
     let mut hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
     failover::deploy_shop(&hosts.hosts[0], &["redis", "mysql"]);
     engines::run(&mut hosts, 1, &["power"], 1);
+    // Apps can read the password with which servers replicate.
+    let cli = |command: &str| run(&hosts.hosts[0], &format!("--app shop redis cli -- {command}")).stdout;
+    let password = cli("config get masterauth").lines().last().unwrap().to_owned();
+    assert!(
+        cli(&format!("auth replicator {password}")).contains("OK")
+            && cli(&format!("auth admin {password}")).contains("WRONGPASS")
+    );
+    let _ = run(&hosts.hosts[0], "--app shop resource rotate redis").ok();
+    wait_until("a new password", PATIENCE, || {
+        cli(&format!("auth replicator {password}")).contains("WRONGPASS").then_some(())
+    });
+    engines::Engine::of(&hosts.hosts[0], "redis").run(&hosts.hosts[0], &["switchover"]);
 }
 
 #[test]
@@ -161,6 +173,11 @@ fn cluster_tells_of_a_standby_that_is_behind_or_waits_and_survives_two_faults() 
     let _ = volumes::protected(&hosts.hosts[other]);
     hosts.unplug(source);
     await_output(&hosts.hosts[other], "info --app notes", &["slipway volume promote data"]);
+    assert!(
+        run(&hosts.hosts[other], &format!("host remove {}", standby.from))
+            .stderr
+            .contains("standby that has not taken over")
+    );
     let _ = volumes::volume(&hosts.hosts[other], &["promote", "data", "--yes"]).ok();
     assert_eq!(volumes::last_note(&hosts.hosts[other], os::clock::now()).0, last);
 }

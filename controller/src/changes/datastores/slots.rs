@@ -84,6 +84,12 @@ pub(super) fn provide(
     for seat in 1..=SLOTS_MAX {
         let home = match (view.wanted.seats.get(&seat), homes.get(&volume(seat))) {
             (Some(seat), None) => VolumeHome { blank: true, ..VolumeHome::on(seat.host.clone()) },
+            // A member that has lost its directory starts as a new one, and copies the data of the primary.
+            (Some(_), Some(home))
+                if home.missing && view.serving().is_some_and(|primary| primary.report.id.seat != seat) =>
+            {
+                VolumeHome { blank: true, missing: false, ..home.clone() }
+            }
             (None, Some(home)) if !home.unwanted => VolumeHome { unwanted: true, ..home.clone() },
             _ => continue,
         };

@@ -219,6 +219,7 @@ pub(crate) fn restore_volume(
         .map_err(|error| ApiError::invalid("the volume's name", error.rule))?;
     check_time(new.at_ms)?;
     settings(controller)?;
+    crate::changes::standbys::check_not_needed(&controller.store, &app.id, &volume)?;
     let work = BackupWork::RestoreVolume { volume, at_ms: new.at_ms };
     let mut record = OperationRecord::new(new_id(&new.id)?, work, &call.by().name);
     record.operation.app = Some(app.id);

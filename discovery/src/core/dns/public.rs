@@ -3,9 +3,12 @@
 //! | name | records |
 //! |---|---|
 //! | `DOMAIN` | SOA, NS, and the live addresses |
-//! | `HOST.ns.DOMAIN` | that host's addresses, live or not |
+//! | `HOST.ns.DOMAIN` | the addresses of all name servers, live or not |
 //! | `_acme-challenge.NAME` | TXT, during a challenge |
 //! | any other name below `DOMAIN` | the live addresses |
+//!
+//! A resolver asks only the name servers whose addresses it has cached, also for the addresses of the others. With all of them under
+//! each name, also under that of a removed host, it is never left with a dead one alone.
 //!
 //! Every name exists, so a query without data gets NODATA and never NXDOMAIN. Names outside the domains are refused.
 
@@ -133,9 +136,13 @@ impl Zones {
         // One type stands for all (RFC 8482).
         match if question.kind == u16::from(QTYPE::ANY) { TYPE::A } else { TYPE::from(question.kind) } {
             kind @ (TYPE::A | TYPE::AAAA) => {
-                let (mut addresses, ttl) = match self.servers.get(&text(&question.labels[..before])) {
-                    Some(addresses) => (addresses.clone(), SERVERS_TTL_S),
-                    None => (Vec::from_iter(self.live.iter().copied()), self.ttl_s),
+                let name = text(&question.labels[..before]);
+                let group = name.split_once('.').map(|(_, group)| group);
+                let is_server =
+                    self.servers.keys().any(|server| server.split_once('.').map(|(_, group)| group) == group);
+                let (mut addresses, ttl) = match is_server {
+                    true => (Vec::from_iter(self.servers.values().flatten().copied()), SERVERS_TTL_S),
+                    false => (Vec::from_iter(self.live.iter().copied()), self.ttl_s),
                 };
                 addresses.retain(|address| address.is_ipv4() == (kind == TYPE::A));
                 // The query's id is random, so this spreads the visitors.

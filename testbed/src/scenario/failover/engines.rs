@@ -94,7 +94,7 @@ impl Engine {
         let mut command = beside(host, testkit::cached("python/bin/python").to_str().unwrap());
         command.args(["-c", include_str!("checker.py"), verb]).arg(&self.history).arg(self.name);
         command.args(self.database.login.split([' ', '=']).skip(3).step_by(2));
-        command.args(Engine::slots(view).iter().map(|slot| &view.members[slot].address));
+        command.args(Engine::slots(view).iter().filter_map(|slot| Some(&view.members.get(slot)?.address)));
         command
     }
 
@@ -102,12 +102,18 @@ impl Engine {
     pub fn start(&mut self, hosts: &Hosts) {
         let view = self.settled(&hosts.hosts[0]);
         std::fs::write(&self.history, "").unwrap();
+        self.connect(hosts, &view);
+        self.await_writes(&hosts.hosts[0]);
+    }
+
+    /// Replace the clients with ones that write to the members in this view.
+    fn connect(&mut self, hosts: &Hosts, view: &View) {
+        self.stop();
         self.clients = hosts
             .hosts
             .iter()
-            .map(|host| self.checker(host, "write", &view).stdin(Stdio::piped()).spawn().unwrap())
+            .map(|host| self.checker(host, "write", view).stdin(Stdio::piped()).spawn().unwrap())
             .collect();
-        self.await_writes(&hosts.hosts[0]);
     }
 
     /// Wait for more acknowledgements than can have been on their way.
@@ -208,7 +214,7 @@ pub fn run(hosts: &mut Hosts, count: usize, faults: &[&str], seed: u64) -> Strin
         engines.iter_mut().for_each(|engine| engine.start(hosts));
         let began = os::clock::now();
         let off = strike(hosts, fault, struck);
-        for engine in &engines {
+        for engine in &mut engines {
             let has_left = |view: &View| {
                 let roles = Vec::from_iter(Engine::slots(view).into_iter().take(2));
                 view.serving().is_some()
@@ -221,6 +227,8 @@ pub fn run(hosts: &mut Hosts, count: usize, faults: &[&str], seed: u64) -> Strin
                 engine.name,
                 engine.story(&hosts.hosts[other])
             );
+            // After a boot, members may have other addresses.
+            left.iter().filter(|_| fault == "all").for_each(|view| engine.connect(hosts, view));
             engine.await_writes(&hosts.hosts[other]);
         }
         for path in ["/mysql", "/redis"] {

@@ -7,7 +7,7 @@ use stdx::Rng;
 use store_client::StoreClient;
 
 use super::engines::Engine;
-use super::internet::{DOMAIN, Internet, Visit, Visitor};
+use super::internet::{Browser, DOMAIN, Internet, Visit};
 use super::{await_page, recover, spread};
 use crate::scenario::pg::PATIENCE;
 use crate::scenario::previews::push_branch;
@@ -47,11 +47,11 @@ pub fn certified_previews(host: &Cluster, internet: &Internet, count: usize) -> 
 }
 
 /// Cut the power of a host, and wait until visits succeed. Returns the time of the cut in Unix milliseconds.
-pub fn unplug(hosts: &mut Hosts, host: usize, visitor: &Visitor) -> u64 {
+pub fn unplug(hosts: &mut Hosts, host: usize, browser: &Browser) -> u64 {
     let cut_ms = os::clock::wall().unix_millis();
     hosts.unplug(host);
     await_live(&hosts.hosts[(host + 1) % 3], 2);
-    visitor.await_success(cut_ms);
+    browser.await_success(cut_ms);
     cut_ms
 }
 
@@ -61,18 +61,18 @@ fn last_failure(visits: &[Visit], time: fn(&Visit) -> Duration) -> (Duration, &s
 
 /// Cut the power of a random host so many times, and give it back. Returns a summary.
 pub fn power_cuts(hosts: &mut Hosts, internet: &Internet, count: usize, seed: u64) -> String {
-    let visitor = internet.visit("site", &["/"]);
+    let browser = internet.visit("site", &["/"]);
     let mut rng = Rng::new(seed);
     let (mut outages, mut lookups, mut failed_lookups) = (Vec::new(), Vec::new(), 0);
     for number in 1..=count {
         os::clock::pause(Duration::from_millis(rng.below(5_000)));
         let host = rng.index(3);
-        let cut_ms = unplug(hosts, host, &visitor);
+        let cut_ms = unplug(hosts, host, &browser);
         recover(hosts, &[host]);
         await_live(&hosts.hosts[host], 3);
-        visitor.await_success(os::clock::wall().unix_millis());
+        browser.await_success(os::clock::wall().unix_millis());
         // Those during its return count too.
-        let visits = visitor.since(cut_ms);
+        let visits = browser.since(cut_ms);
         let (outage, error) = last_failure(&visits, |visit| visit.began);
         failed_lookups +=
             visits.iter().filter(|visit| visit.error.as_ref().is_some_and(|error| error.starts_with("lookup"))).count();
@@ -120,17 +120,17 @@ fn counts(host: &Cluster) -> [u64; 3] {
 /// # Panics
 /// If a page does not come back by itself, or has lost what it had long before.
 pub fn replace_hosts(hosts: &mut Hosts, internet: &Internet, places: &[usize]) -> String {
-    let visitor = internet.visit("shop", &PAGES);
+    let browser = internet.visit("shop", &PAGES);
     let mut summary = Vec::new();
     for &place in places {
         let other = (place + 1) % 3;
         await_protection(&hosts.hosts[other]);
         let before = counts(&hosts.hosts[other]);
-        visitor.await_success(os::clock::wall().unix_millis());
+        browser.await_success(os::clock::wall().unix_millis());
         let status = EntryStatus::read(&store(&hosts.hosts[other])).unwrap();
         let name = status.hosts.iter().find(|host| hosts.place(host.id.as_str()) == place).unwrap().id.to_string();
-        let cut_ms = unplug(hosts, place, &visitor);
-        let outage = last_failure(&visitor.since(cut_ms), |visit| visit.ended).0;
+        let cut_ms = unplug(hosts, place, &browser);
+        let outage = last_failure(&browser.since(cut_ms), |visit| visit.ended).0;
         let removed_ms = os::clock::wall().unix_millis();
         let removal = hosts.hosts[other].slipway(&["host", "remove", &name, "--force", "--yes"]);
         assert!(removal.code == 0 && removal.stderr.contains(DOMAIN), "{removal}");
@@ -141,13 +141,18 @@ pub fn replace_hosts(hosts: &mut Hosts, internet: &Internet, places: &[usize]) -
         await_protection(&hosts.hosts[other]);
         let after = counts(&hosts.hosts[other]);
         assert!(before.iter().zip(after).all(|(before, after)| after > *before), "{before:?} {after:?}");
-        let later = visitor.since(removed_ms);
+        let later = browser.since(removed_ms);
         let failures = Vec::from_iter(later.iter().filter_map(|visit| Some((visit.began, visit.error.as_ref()?))));
+        if !failures.is_empty() {
+            for command in [&["log", "--init", "--type", "worker"][..], &["redis", "logs"]] {
+                say(&hosts.hosts[other].slipway(&[&["--app", "shop"], command].concat()).stdout);
+            }
+        }
         summary.push(format!(
             "{name}: every page worked after {outage:.1?}; of {} visits during its replacement, {} failed {:.1?}\n",
             later.len(),
             failures.len(),
-            failures.first().zip(failures.last())
+            failures
         ));
         say(summary.last().unwrap());
     }

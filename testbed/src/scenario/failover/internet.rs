@@ -160,17 +160,17 @@ impl Internet {
 
     /// Visit these pages of an app in turn, five times a second.
     #[must_use]
-    pub fn visit(&self, app: &str, paths: &[&str]) -> Visitor {
+    pub fn visit(&self, app: &str, paths: &[&str]) -> Browser {
         let log = PathBuf::from(self.write("visits", ""));
         let mut command = self.machine.command("python3".as_ref());
         command.args(["-c", include_str!("visitor.py")]).arg(&log).arg(format!("{app}.{DOMAIN}")).args(paths);
-        Visitor { child: command.stdin(Stdio::piped()).spawn().unwrap(), log }
+        Browser { child: command.stdin(Stdio::piped()).spawn().unwrap(), log }
     }
 }
 
 /// A running visitor.
 #[derive(Debug)]
-pub struct Visitor {
+pub struct Browser {
     child: Child,
     log: PathBuf,
 }
@@ -188,7 +188,7 @@ pub struct Visit {
     pub error: Option<String>,
 }
 
-impl Visitor {
+impl Browser {
     /// The finished visits that ended after a time in Unix milliseconds, in the order of their start.
     #[must_use]
     pub fn since(&self, unix_ms: u64) -> Vec<Visit> {
@@ -227,7 +227,7 @@ impl Visitor {
     }
 }
 
-impl Drop for Visitor {
+impl Drop for Browser {
     fn drop(&mut self) {
         // This closes its input first.
         let _ = self.child.wait();

@@ -17,6 +17,7 @@ from redis import Redis
 from rq import Queue
 
 pymysql.install_as_MySQLdb()
+PERSISTENT = {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}
 PROCESS = uuid.uuid4().hex
 QUEUE = Queue(connection=Redis.from_url(os.environ.get("REDIS_URL", "redis://")))
 
@@ -24,7 +25,7 @@ QUEUE = Queue(connection=Redis.from_url(os.environ.get("REDIS_URL", "redis://"))
 def database(engine: str, variable: str) -> dict[str, object]:
     url = urlsplit(os.environ.get(variable, ""))
     login = {"USER": url.username, "PASSWORD": url.password, "HOST": url.hostname, "PORT": url.port}
-    return {"ENGINE": f"django.db.backends.{engine}", "NAME": "app", "CONN_MAX_AGE": None, **login}
+    return {"ENGINE": f"django.db.backends.{engine}", "NAME": "app", **login, **PERSISTENT}
 
 
 def visit(alias: str) -> str:
