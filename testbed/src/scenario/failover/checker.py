@@ -12,8 +12,12 @@ import time
 import uuid
 from typing import NamedTuple
 
-import pymysql
+import pymysql  # type: ignore[import-untyped,unused-ignore]
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+NO_RETRY = Retry(NoBackoff(), 0)
 
 VERB, HISTORY, ENGINE, USER, PASSWORD, *ADDRESSES = sys.argv[1:]
 
@@ -30,7 +34,7 @@ class Store:
 
     def __init__(self, address: str) -> None:
         if ENGINE == "redis":
-            self.redis = redis.Redis(address, username=USER, password=PASSWORD, socket_connect_timeout=1, retry=None)
+            self.redis = redis.Redis(address, username=USER, password=PASSWORD, socket_connect_timeout=1, retry=NO_RETRY)
         else:
             login = {"user": USER, "password": PASSWORD, "database": "app"}
             self.cursor = pymysql.connect(host=address, autocommit=True, connect_timeout=1, **login).cursor()

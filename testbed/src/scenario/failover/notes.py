@@ -7,6 +7,7 @@ import socket
 import sqlite3
 import sys
 import time
+from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -84,7 +85,8 @@ def check(_: int) -> object:
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         _, verb, number = (self.path + "/0").split("/")[:3]
-        actions = {"write": write, "check": check, "last": lambda _: value("select max(number) from notes")}
+        actions: dict[str, Callable[[int], object]] = {"write": write, "check": check}
+        actions["last"] = lambda _: value("select max(number) from notes")
         body = json.dumps(actions[verb](int(number)) if verb else "notes").encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))

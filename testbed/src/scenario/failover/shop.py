@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import pymysql
+import pymysql  # type: ignore[import-untyped,unused-ignore]
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.db import connections
