@@ -39,6 +39,7 @@ fn repository() -> PathBuf {
 /// Give an app one of everything that has metrics, and add its figures to a host's sample.
 fn furnish(world: &World, name: &str, sample: &mut HostSample) {
     let app = world.app_id(name);
+    sample.standby_lag_ms.insert(app.clone(), [("data".to_owned(), 2_500)].into());
     let domain = format!("{name}.example.com");
     let route = |path: &str| {
         let new = NewRoute { domain: domain.clone(), path: path.into(), ..NewRoute::default() };

@@ -82,8 +82,8 @@ fn description_is_valid_and_kept_to() {
     for name in ["backup", "git", "build_create", "build_upload", "image_pull", "events", "log", "token_delete"] {
         command.args(["--exclude-operation-id", name]);
     }
-    // These need a daemon. The dashboard's cluster test calls them.
-    for name in ["host_drain", "host_undrain", "invitation_create", "oidc_set"] {
+    // These need a daemon. Cluster tests call them.
+    for name in ["dns_check", "host_drain", "host_undrain", "invitation_create", "oidc_set"] {
         command.args(["--exclude-operation-id", name]);
     }
     content(&mut command);

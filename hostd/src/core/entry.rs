@@ -88,7 +88,7 @@ pub(crate) fn judge_delegation(
     }
     for host in status.hosts.iter().filter(|host| host.addresses.iter().any(|address| status.is_behind_nat(*address))) {
         let id = &host.id;
-        all.push(format!("{id} has no public address for {domain}, and gets no visitors; `slipway domain serve --address {id}=ADDRESS` sets it"));
+        all.push(format!("{id} has no public address for {domain}, and gets no visitors; the option --address of `slipway domain serve` sets it"));
     }
     let named = listed.values().flatten().filter_map(|address| Some(&host_at(status, *address)?.id)).into_set();
     if named.len() < status.hosts.len().min(3) {

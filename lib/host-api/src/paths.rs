@@ -39,6 +39,12 @@ pub fn member_api_dir(run_dir: &Path) -> PathBuf {
     run_dir.join("desk")
 }
 
+/// The directory in which the daemon tells shims until when they may run jobs on volumes with a standby.
+#[must_use]
+pub fn volume_leases_dir(run_dir: &Path) -> PathBuf {
+    run_dir.join("volume-leases")
+}
+
 /// The member API of datastores.
 #[must_use]
 pub fn member_api_socket(run_dir: &Path) -> PathBuf {

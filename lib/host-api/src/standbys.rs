@@ -75,6 +75,7 @@ impl Standby {
 
 /// A promotion of a standby whose source had failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "StandbyPromotion")]
 pub struct Promotion {
     /// The host that had the volumes.
     pub from: HostId,

@@ -105,7 +105,7 @@ fn warn(status: &EntryStatus, domain: &str) {
         if let Some(private) = host.addresses.iter().find(|address| !is_public(**address)) {
             let id = &host.id;
             term::note(&format!(
-                "{private} of {id} is not public; behind NAT, run `slipway domain serve --address {id}=ADDRESS`"
+                "{private} of {id} is not public; behind NAT, run this command again with --address {id}=ADDRESS"
             ));
         }
     }

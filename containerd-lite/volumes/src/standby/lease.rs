@@ -38,7 +38,7 @@ pub struct Leases(PathBuf);
 impl Leases {
     /// The files in `run_dir`. Those of an earlier daemon are removed, because they may be from before a reboot.
     pub fn open(run_dir: &Path) -> Result<Leases, os::file::FileError> {
-        let dir = run_dir.join("volume-leases");
+        let dir = host_api::paths::volume_leases_dir(run_dir);
         os::file::make_dir_unsynced(&dir, 0o700)?;
         fs::read_dir(&dir)
             .into_iter()

@@ -41,6 +41,7 @@ pub(crate) fn session(seed: u64) -> Session {
 fn session_behind(seed: u64, proxies: &str) -> Session {
     let mut settings = Settings { unix_millis_at_start: 1_700_000_000_000, ..Settings::STANDARD };
     assert!(settings.proxies.add(proxies));
+    settings.trusted_headers.push("X-Forwarded-Prefix".to_owned());
     let ends = Ends { client: "192.0.2.7:1".parse().unwrap(), server: "192.0.2.1:80".parse().unwrap() };
     let peer = Peer { ends, port: 80, proto: Proto::Http, carrier: Carrier::Connection };
     Session::new(Arc::new(settings), peer, Rng::new(seed), Instant::START)
