@@ -269,6 +269,9 @@ mod tests {
             )
         };
         assert_eq!(warning("abc"), None);
+        let codes = [two_voters(&cluster(2, "ab", None)), warning("aaa")]
+            .map(|found| testkit::codes::record(found.unwrap().code));
+        assert_eq!(codes, [Fault::TwoVoters, Fault::MembersShareHost]);
         assert!(warning("abb").unwrap().message.contains("2 of its 3 members on b"));
     }
 }
