@@ -705,7 +705,7 @@ faults! {
             ["remove that address from the domain's records", "`slipway domain serve` keeps the addresses current; point other domains at the app's name with a CNAME"];
         /// A domain points at only one of the hosts.
         DomainAtOneHost = "domain_at_one_host", Unavailable,
-            "The apps survive the loss of that host, but visitors no longer reach them.",
+            "The apps survive the loss of that host, but visitors cannot reach them.",
             ["`slipway domain serve` keeps the addresses current; point other domains at the app's name with a CNAME"];
         /// Nothing takes a dead host out of DNS.
         EntryStatic = "entry_static", Unavailable,
