@@ -139,10 +139,9 @@ impl Directory {
         Directory { path: path.to_path_buf() }
     }
 
-    fn fill_now(&self, name: &str, bytes: u64) -> io::Result<()> {
-        let new = format!("{name}.new");
+    /// Write zeros to `file`, which is called `new`, and rename it to `name`.
+    fn fill_now(&self, file: &dyn DiskFile, new: &str, name: &str, bytes: u64) -> io::Result<()> {
         let made = || {
-            let file = self.create(&new, bytes)?;
             let zeros = vec![0; FILL_BYTES];
             let mut offset = 0;
             // Once the blocks are written, a later sync needs no file system metadata update.
@@ -152,11 +151,11 @@ impl Directory {
                 file.sync()?;
                 offset += piece as u64;
             }
-            self.rename(&new, name)?;
+            self.rename(new, name)?;
             self.sync()
         };
         made().inspect_err(|_| {
-            let _ = self.remove(&new);
+            let _ = self.remove(new);
         })
     }
 }
@@ -212,8 +211,12 @@ impl Disk for Directory {
     fn fill(&self, name: &str, bytes: u64) -> Filling {
         let filling = Filling::new(Filled::Busy);
         let (directory, name, told) = (self.clone(), name.to_owned(), filling.clone());
-        let started = os::thread::spawn("store-space", move || {
-            told.end(directory.fill_now(&name, bytes), &directory.path(&name));
+        let new = format!("{name}.new");
+        // The allocation is not left to the thread: until a full disk is known, any write may use up the reserve.
+        let started = self.create(&new, bytes).and_then(|file| {
+            os::thread::spawn("store-space", move || {
+                told.end(directory.fill_now(&*file, &new, &name, bytes), &directory.path(&name));
+            })
         });
         if let Err(error) = started {
             filling.end(Err(error), &self.path);
@@ -272,5 +275,20 @@ impl DiskFile for Opened {
 
     fn sync(&self) -> io::Result<()> {
         self.file()?.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fill_reports_a_lack_of_space_before_it_returns() {
+        let dir = testkit::TempDir::new("fill");
+        let disk = Directory::new(dir.path());
+        for _ in 0..100 {
+            assert_eq!(disk.fill("reserve", 1 << 62).state(), Filled::Failed);
+        }
+        assert_eq!(disk.list().unwrap(), Vec::<String>::new());
     }
 }
