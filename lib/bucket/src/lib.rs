@@ -141,6 +141,14 @@ impl Bucket {
         }
     }
 
+    /// Whether deleted objects go on taking space: the bucket keeps versions, and no lifecycle rule that we can read expires them.
+    pub fn keeps_old_versions(&self) -> Result<bool, Error> {
+        match &self.0 {
+            Backend::S3(s3) => s3.keeps_old_versions(&format!("probe-{}", os::entropy::uuid())),
+            Backend::Directory(_) => Ok(false),
+        }
+    }
+
     /// Write, list, read and delete a test object. The error names the step that failed.
     pub fn probe(&self) -> Result<(), Error> {
         let name = format!("probe-{}", os::entropy::uuid());

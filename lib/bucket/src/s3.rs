@@ -1,4 +1,4 @@
-//! The four S3 calls that backups need, signed with Signature Version 4.
+//! The S3 calls that backups need, signed with Signature Version 4.
 
 use std::io::Read as _;
 use std::ops::Range;
@@ -81,6 +81,18 @@ fn page(xml: &str, folder: &str) -> Option<(Vec<Object>, Option<String>)> {
     }
 }
 
+/// Whether a lifecycle configuration has a rule that expires the noncurrent versions of everything in `folder`.
+fn expires_old_versions(xml: &str, folder: &str) -> bool {
+    xml.split("<Rule>").skip(1).any(|rule| {
+        let is_partial = ["<Tag>", "<ObjectSize"].iter().any(|filter| rule.contains(filter));
+        text(rule, "Status").as_deref() == Some("Enabled")
+            && rule.contains("<NoncurrentDays>")
+            && rule.contains("<NoncurrentVersionExpiration>")
+            && folder.starts_with(&text(rule, "Prefix").unwrap_or_default())
+            && !is_partial
+    })
+}
+
 /// The error of a response with an error status.
 fn refusal(mut response: Response) -> Error {
     let body = response.body(XML_BYTES_MAX).unwrap_or_default();
@@ -137,14 +149,30 @@ impl S3 {
         if matches!(response.status, 200..300 | 404) { Ok(()) } else { Err(refusal(response)) }
     }
 
-    pub(crate) fn list(&self, prefix: &str) -> Result<Vec<Object>, Error> {
+    /// The response to a deletion shows whether there are versions, without a permission to read the bucket's settings.
+    pub(crate) fn keeps_old_versions(&self, unused_name: &str) -> Result<bool, Error> {
+        self.put(unused_name, b"probe")?;
+        let deleted = self.send(&self.request("DELETE", unused_name))?;
+        // A bucket whose versioning is suspended sets a marker too, in place of the object.
+        if deleted.header("x-amz-delete-marker") != Some("true") || deleted.header("x-amz-version-id") == Some("null") {
+            return Ok(false);
+        }
+        let mut xml = Vec::new();
+        let rules = self.fetch(&self.of_bucket("lifecycle=".to_owned()), XML_BYTES_MAX, &mut xml)?;
+        Ok(rules.is_err() || !expires_old_versions(&String::from_utf8_lossy(&xml), &self.folder))
+    }
+
+    fn of_bucket(&self, query: String) -> Request<'static> {
         let path = if self.root.is_empty() { "/" } else { &self.root };
+        Request { method: "GET", path: path.to_owned(), query, ..Request::default() }
+    }
+
+    pub(crate) fn list(&self, prefix: &str) -> Result<Vec<Object>, Error> {
         let prefix = percent_encode(&format!("{}{prefix}", self.folder));
         let mut objects = Vec::new();
         let mut continuation = Some(String::new());
         while let Some(token) = continuation {
-            let query = format!("{token}list-type=2&prefix={prefix}");
-            let request = Request { method: "GET", path: path.to_owned(), query, ..Request::default() };
+            let request = self.of_bucket(format!("{token}list-type=2&prefix={prefix}"));
             let mut xml = Vec::new();
             self.fetch(&request, XML_BYTES_MAX, &mut xml)?.map_err(refusal)?;
             let malformed = || Error::Refused("the bucket: its response is not a listing".to_owned());
@@ -236,6 +264,19 @@ mod tests {
             assert!(
                 page(&[&PAGE[..cut], &PAGE[at().max(cut)..]].concat(), "f/").is_none_or(|found| found.0.len() <= 1)
             );
+        }
+    }
+
+    #[test]
+    fn lifecycle_rule_counts_only_if_it_covers_the_whole_folder() {
+        let rule = "<Rule><Filter><Prefix>backups/</Prefix></Filter><Status>Enabled</Status>\
+            <NoncurrentVersionExpiration><NoncurrentDays>7</NoncurrentDays></NoncurrentVersionExpiration></Rule>";
+        assert!(expires_old_versions(rule, "backups/one/") && expires_old_versions(&rule.replace("backups/", ""), ""));
+        assert!(!expires_old_versions(rule, "other/") && !expires_old_versions(rule, ""));
+        for (from, to) in
+            [("Enabled", "Disabled"), ("VersionExpiration", "VersionTransition"), ("</Filter>", "<Tag></Tag></Filter>")]
+        {
+            assert!(!expires_old_versions(&rule.replace(from, to), "backups/"), "{to}");
         }
     }
 
