@@ -105,7 +105,7 @@ impl Upgrader {
         Ok(HostState {
             pid: std::process::id(),
             boot: boot(),
-            architecture: std::env::consts::ARCH.replace("x86_64", "amd64").replace("aarch64", "arm64"),
+            architecture: types::artifact::ARCHITECTURE.to_owned(),
             is_packaged: package::owns(&self.installed),
             is_installing,
             is_bootstrapping: self.bootstrap.is_busy(),

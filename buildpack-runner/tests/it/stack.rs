@@ -1,6 +1,7 @@
 //! The making of layers.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Command;
 
 use testkit::TempDir;
@@ -65,4 +66,51 @@ fn host_without_sources_is_told_so() {
     options.os_release = dir.path().join("os-release");
     fs::write(&options.os_release, "ID=other\n").unwrap();
     assert!(matches!(failed(&options), StackError::System { .. }));
+}
+
+/// The options of a host that has neither Debian's sources nor its keys.
+fn foreign_host(dir: &TempDir) -> StackOptions {
+    let os_release = dir.path().join("os-release");
+    fs::write(&os_release, "ID=ubuntu\nVERSION_CODENAME=jammy\n").unwrap();
+    let absent = dir.path().join("absent");
+    StackOptions {
+        os_release,
+        keyrings_dir: absent.clone(),
+        apt_dir: absent,
+        ..StackOptions::of_host(dir.path().join("layers"))
+    }
+}
+
+#[test]
+fn root_host_of_another_distribution_builds_layers_with_debians_own_tools() {
+    if !testkit::root::granted("root_host_of_another_distribution_builds_layers_with_debians_own_tools") {
+        return;
+    }
+    let dir = TempDir::new("stack");
+    let options = foreign_host(&dir);
+    let layer = ensure(&options, &"run:jq:@de_DE".to_owned().try_into().unwrap(), &mut |_| ()).unwrap();
+    assert!(layer.dir.join("usr/bin/jq").is_file() && layer.dir.join("usr/lib/locale/de_DE.utf8").is_dir());
+    assert_eq!(Vec::from_iter(all(&options).iter().map(|layer| layer.name.label())), ["packages", "run", "tools"]);
+    assert!(!fs::read_to_string("/proc/self/mountinfo").unwrap().contains(dir.path().to_str().unwrap()));
+}
+
+#[test]
+fn mirror_without_debians_signature_is_refused() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let dir = TempDir::new("stack");
+    let mut options = foreign_host(&dir);
+    options
+        .operator_env
+        .insert("DEBIAN_MIRROR".to_owned(), format!("http://me:secret@{}/debian", listener.local_addr().unwrap()));
+    let mirror = os::thread::spawn("mirror", move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        let head =
+            Vec::from_iter(BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()));
+        stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nCodename: trixie\nSHA256:\n").unwrap();
+        head
+    });
+    let error = ensure(&options, &LayerName::Restic.into(), &mut |_| ()).unwrap_err().to_string();
+    assert!(error.contains("InRelease is not signed by Debian's release key") && !error.contains("secret"), "{error}");
+    assert!(mirror.unwrap().join().unwrap()[0].starts_with("GET /debian/dists/trixie/InRelease "));
+    assert!(all(&options).is_empty());
 }

@@ -5,18 +5,20 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use host_api::stamp::Stamp;
 use host_types::stack::Distribution;
 use os::file::Durability;
 
 use super::error::{StackError, at, kept};
 use super::make::lock;
-use super::step::{Steps, contained};
+use super::step::Steps;
+use super::tools::Tools;
 use super::{StackOptions, sources};
 
 /// How old the lists of packages may be when a layer is made.
 const LISTS_AGE_MAX: Duration = Duration::from_secs(3600);
 
-/// Debian's archive keys. On a Debian host apt trusts them already.
+/// Debian's archive keys, beside the apt that is used. The sources of a Debian host name their own.
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
 /// A release of a distribution.
@@ -61,16 +63,26 @@ pub(super) fn dir(options: &StackOptions) -> PathBuf {
     }
 }
 
-/// The host's apt, on lists of our own.
+/// The settings of the host's apt, if it has one.
+pub(super) fn host_settings() -> String {
+    let dump = Command::new("apt-config").arg("dump").output();
+    dump.map(|dump| String::from_utf8_lossy(&dump.stdout).into_owned()).unwrap_or_default()
+}
+
+/// apt, on lists of our own.
 pub(super) struct Apt<'a> {
     pub(super) options: &'a StackOptions,
     pub(super) system: &'a System,
     pub(super) dir: PathBuf,
 }
 
-impl Apt<'_> {
+impl<'a> Apt<'a> {
+    pub(super) fn new(options: &'a StackOptions, system: &'a System) -> Apt<'a> {
+        Apt { options, system, dir: dir(options) }
+    }
+
     /// Bring the lists up to date, unless they are recent and of the same sources and generation.
-    pub(super) fn refresh(&self, steps: &mut Steps<'_>) -> Result<(), StackError> {
+    pub(super) fn refresh(&self, tools: &Tools, steps: &mut Steps<'_>) -> Result<(), StackError> {
         for dir in ["lists/partial", "archives/partial"].map(|name| self.dir.join(name)) {
             os::file::make_dir(&dir, 0o755).map_err(|error| kept(error, &dir))?;
         }
@@ -88,8 +100,8 @@ impl Apt<'_> {
         self.write_sources(&own)?;
         self.write_settings()?;
         // A source that is not the distribution's own may be broken, so only the lists that have arrived count.
-        let updated = steps.execute(self.apt_get().arg("update"), "fetching the lists of packages");
-        let origins = self.origins()?;
+        let updated = steps.execute(self.apt_get(tools).arg("update"), "fetching the lists of packages");
+        let origins = self.origins(tools)?;
         let origin = |source: &sources::Source| {
             let is_same = |uri: &str| uri.trim_end_matches('/') == source.uri.trim_end_matches('/');
             origins.iter().find(|(uri, suite, _)| *suite == source.suite && is_same(uri)).map(|(_, _, origin)| origin)
@@ -110,7 +122,7 @@ impl Apt<'_> {
     }
 
     /// The operator's mirror, else those of a Debian host, else Debian's own.
-    fn sources(&self) -> Result<Vec<sources::Source>, StackError> {
+    pub(super) fn sources(&self) -> Result<Vec<sources::Source>, StackError> {
         let host = System::of_host(&self.options.os_release);
         if self.options.distribution == Distribution::Host {
             return self.host_sources(&host?);
@@ -119,37 +131,34 @@ impl Apt<'_> {
         let setting =
             |name: &str| self.options.operator_env.get(name).map(|url| url.trim()).filter(|url| !url.is_empty());
         let codename = &self.system.codename;
-        let mut own = match (setting("DEBIAN_MIRROR"), &host) {
+        let of_host = host.as_ref().and_then(|host| {
+            self.host_sources(host).ok().map(|own| sources::for_release(own, &host.codename, codename))
+        });
+        let has_keys = of_host.is_some();
+        let mut own = match (setting("DEBIAN_MIRROR"), of_host) {
             (Some(mirror), _) => sources::of_mirror(mirror, setting("DEBIAN_SECURITY_MIRROR"), codename),
-            (None, Some(host)) => match self.host_sources(host) {
-                Ok(own) => sources::for_release(own, &host.codename, codename),
-                Err(_) => self.default_sources()?,
-            },
+            (None, Some(own)) => own,
             (None, None) => self.default_sources()?,
         };
-        if host.is_none() {
-            if !Path::new(KEYRING).exists() {
-                return Err(StackError::Missing { program: KEYRING, package: "debian-archive-keyring" });
-            }
+        if !has_keys {
             own.iter_mut().for_each(|source| drop(source.options.insert("signed-by".to_owned(), KEYRING.to_owned())));
         }
         Ok(own)
     }
 
-    /// The sources that mmdebstrap chooses when it is given none. The hook stops it before it fetches anything.
+    /// The sources at the mirror of a released binary, else those that mmdebstrap chooses when it is given none.
     fn default_sources(&self) -> Result<Vec<sources::Source>, StackError> {
-        let mut command = contained("mmdebstrap");
-        command.args(["--mode=root", "--variant=extract", "--format=null"]).env("TMPDIR", &self.dir);
-        command.args([r#"--setup-hook=cat "$1/etc/apt/sources.list" >&2; false"#, &self.system.codename]);
-        let output = command.output().map_err(at("run", Path::new("mmdebstrap")))?;
-        let own = sources::parse_list(&String::from_utf8_lossy(&output.stderr));
-        if own.is_empty() {
-            return Err(StackError::NoSources {
-                dir: self.options.apt_dir.clone(),
-                codename: self.system.codename.clone(),
-            });
+        let codename = &self.system.codename;
+        if let Some(mirror) = Stamp::own().debian_mirror {
+            return Ok(sources::of_mirror(&mirror, None, codename));
         }
-        Ok(own)
+        let mut command = Tools::Host.command(self.options, "mmdebstrap");
+        // The hook stops it before it fetches anything.
+        command.args(["--mode=root", "--variant=extract", "--format=null"]);
+        command.args([r#"--setup-hook=cat "$1/etc/apt/sources.list" >&2; false"#, codename]);
+        let output = command.output().map_err(|_| StackError::NoMirror)?;
+        let own = sources::parse_list(&String::from_utf8_lossy(&output.stderr));
+        if own.is_empty() { Err(StackError::NoMirror) } else { Ok(own) }
     }
 
     fn host_sources(&self, host: &System) -> Result<Vec<sources::Source>, StackError> {
@@ -191,9 +200,8 @@ impl Apt<'_> {
 
     /// How the host fetches: proxies, time limits, certificates, passwords. Not its hooks.
     fn write_settings(&self) -> Result<(), StackError> {
-        let dump = Command::new("apt-config").arg("dump").output().map_err(at("run", Path::new("apt-config")))?;
         let mut text = String::new();
-        for line in String::from_utf8_lossy(&dump.stdout).lines() {
+        for line in host_settings().lines() {
             let name = line.split(' ').next().unwrap_or_default();
             let fetching = name.starts_with("Acquire::")
                 && !["Acquire::Languages", "Acquire::Changelogs", "Acquire::cdrom", "Acquire::IndexTargets"]
@@ -214,9 +222,9 @@ impl Apt<'_> {
     }
 
     /// apt on the shared lists alone.
-    fn apt_get(&self) -> Command {
+    fn apt_get(&self, tools: &Tools) -> Command {
         let apt = self.dir.display();
-        let mut command = contained("apt-get");
+        let mut command = tools.command(self.options, "apt-get");
         command.env("APT_CONFIG", self.dir.join("acquire.conf")).env("LC_ALL", "C.UTF-8");
         for option in [
             "Dir::Etc::Parts=/dev/null".to_owned(),
@@ -238,8 +246,8 @@ impl Apt<'_> {
     }
 
     /// Address, suite and origin of every list that has been fetched.
-    fn origins(&self) -> Result<Vec<(String, String, String)>, StackError> {
-        let mut command = self.apt_get();
+    fn origins(&self, tools: &Tools) -> Result<Vec<(String, String, String)>, StackError> {
+        let mut command = self.apt_get(tools);
         command.args(["indextargets", "--format", "$(REPO_URI)|$(RELEASE)|$(ORIGIN)", "Created-By: Packages"]);
         let output = command.output().map_err(at("run", Path::new("apt-get")))?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -73,7 +73,12 @@ fn is_passed(name: &str) -> bool {
 /// The host's CA bundle.
 #[must_use]
 pub fn ca_bundle() -> String {
-    fs::read_to_string(CA_BUNDLE).unwrap_or_default()
+    fs::read_to_string(host_bundle()).unwrap_or_default()
+}
+
+/// The path of that bundle, which differs between distributions.
+pub(super) fn host_bundle() -> &'static str {
+    rpc::tls::CA_BUNDLES.into_iter().find(|path| Path::new(path).exists()).unwrap_or(CA_BUNDLE)
 }
 
 /// Whether CAs were added to the host's bundle, in the way of Debian or of Red Hat.

@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use host_types::stack::Runtime;
 use host_types::{ApiError, Fault};
 
+/// The architecture in a message about a missing runtime, where the channel has fewer of them.
+const ELSEWHERE: &str = if cfg!(target_arch = "aarch64") { " for arm64" } else { "" };
+
 /// Failure to build or fetch a stack layer.
 #[derive(Debug, thiserror::Error)]
 pub enum StackError {
@@ -41,6 +44,19 @@ pub enum StackError {
         /// The output of apt.
         log: PathBuf,
     },
+    /// Nothing names a mirror of Debian.
+    #[error(
+        "this build knows no mirror of Debian: set DEBIAN_MIRROR on the host, or install mmdebstrap, whose default is then used"
+    )]
+    NoMirror,
+    /// A file of the mirror is missing or cannot be verified.
+    #[error("the Debian mirror {mirror} is unusable: {why}; DEBIAN_MIRROR on the host names another")]
+    Download {
+        /// The mirror's host.
+        mirror: String,
+        /// The file and the cause.
+        why: String,
+    },
     /// A program is not installed.
     #[error("{program} is missing: install the package {package}")]
     Missing {
@@ -50,7 +66,7 @@ pub enum StackError {
         package: &'static str,
     },
     /// The channel has no such version of a language.
-    #[error("{} {} is not available; these are: {available}", runtime.language.title(), runtime.version)]
+    #[error("{} {} is not available{ELSEWHERE}; these are: {available}", runtime.language.title(), runtime.version)]
     Version {
         /// The requested runtime.
         runtime: Runtime,

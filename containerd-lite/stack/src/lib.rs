@@ -2,13 +2,15 @@
 //!
 //! A layer is built on first use and cached. Its directory appears by a single rename once it is complete and synced,
 //! so a crash leaves only a work directory, which the next attempt removes. Packages come from the mirrors that `apt`
-//! finds. `mmdebstrap` builds the base; the host's apt builds the other layers on an overlay of the lower ones, whose
+//! finds. `mmdebstrap` builds the base; apt builds the other layers on an overlay of the lower ones, whose
 //! upper directory becomes the layer. A runtime is installed by conda's client, which runs unprivileged in such an
 //! overlay. A layer is identified by a digest of its content. Whiteouts stay in overlayfs format. A layer that another
 //! host has already built is copied from that host.
 //!
-//! Entry points: [`ensure`], [`all`], [`clients`] (the host's package settings that builds receive). Requires root, and
-//! mmdebstrap, apt and util-linux on the host. Tested by `tests/it/root_stack.rs` and unit tests.
+//! Those two programs are the host's, or else come from a layer that `bootstrap` unpacks without them ([`tools`]).
+//!
+//! Entry points: [`ensure`], [`all`], [`clients`] (the host's package settings that builds receive). Requires root and
+//! [`tools::HOST_PROGRAMS`]. Tested by `buildpack-runner/tests/it/stack.rs` and unit tests.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -21,6 +23,7 @@ use host_types::stack::{Distribution, Layer};
 use stdx::IntoTree as _;
 
 mod apt;
+mod bootstrap;
 pub mod clients;
 mod downloads;
 mod error;
@@ -30,6 +33,7 @@ pub mod recipe;
 pub mod share;
 pub mod sources;
 mod step;
+pub mod tools;
 pub mod tree;
 
 #[cfg(test)]
@@ -45,6 +49,8 @@ pub struct StackOptions {
     pub dir: PathBuf,
     /// The host's apt settings, usually `/etc/apt`.
     pub apt_dir: PathBuf,
+    /// The host's archive keys, usually `/usr/share/keyrings`.
+    pub keyrings_dir: PathBuf,
     /// The file that identifies the host's distribution, usually `/etc/os-release`.
     pub os_release: PathBuf,
     /// The directory with the sockets of other hosts, which may already have a layer.
@@ -66,6 +72,7 @@ impl StackOptions {
         StackOptions {
             dir,
             apt_dir: PathBuf::from("/etc/apt"),
+            keyrings_dir: PathBuf::from("/usr/share/keyrings"),
             os_release: PathBuf::from("/etc/os-release"),
             run_dir: None,
             generation: 0,
@@ -81,6 +88,12 @@ impl StackOptions {
     /// If the host's own distribution is selected and cannot be identified.
     pub fn system(&self) -> Result<String, StackError> {
         apt::System::of(self).map(|system| system.name())
+    }
+
+    /// Whether the operator, the host or the binary names a mirror of Debian.
+    #[must_use]
+    pub fn has_mirror(&self) -> bool {
+        apt::System::of(self).is_ok_and(|system| apt::Apt::new(self, &system).sources().is_ok())
     }
 }
 

@@ -13,12 +13,13 @@ use nix::fcntl::{Flock, FlockArg};
 use os::file::Durability;
 use sha2::{Digest as _, Sha256};
 
-use super::apt::{self, Apt, System};
+use super::apt::{Apt, System};
 use super::error::{StackError, at, kept};
 use super::manifest::{self, FILES, MANIFEST, Manifest, Package};
 use super::recipe::{self, RECIPE_VERSION, Recipe};
-use super::step::{Outcome, Steps, contained};
-use super::{StackLayer, StackOptions, clients, share, tree};
+use super::step::{Outcome, Steps};
+use super::tools::Tools;
+use super::{StackLayer, StackOptions, bootstrap, clients, share, tree};
 
 // These two scripts stay at the paths that `xtask/src/ci/lint-exempt.txt` lists.
 const BASE: (&str, &str) = ("base.sh", include_str!("../../src/stack/base.sh"));
@@ -44,6 +45,7 @@ fn scripts(layer: &Layer) -> &'static [(&'static str, &'static str)] {
         Layer::Runtime(_) => &[RUNTIME, CONDA],
         Layer::Postgres(_) => &POSTGRES,
         Layer::Named(LayerName::Run) => &[BASE, UNPACK],
+        Layer::Named(LayerName::Tools | LayerName::Restic) => &[],
         Layer::Named(_) | Layer::Packages(_) => &[LAYER, UNPACK],
     }
 }
@@ -59,7 +61,7 @@ pub(super) fn ensure(
     layer: &Layer,
     progress: &mut dyn FnMut(&str),
 ) -> Result<StackLayer, StackError> {
-    if let Layer::Postgres(_) = layer {
+    if let Layer::Postgres(_) | Layer::Named(LayerName::Tools | LayerName::Restic) = layer {
         return one(&StackOptions { distribution: Distribution::CURRENT, ..options.clone() }, layer, &[], progress);
     }
     let Layer::Runtime(runtime) = layer else {
@@ -123,17 +125,23 @@ fn one(
         progress(&format!("{label}: taken from another host"));
         return Ok(found);
     }
-    let tools = match layer {
+    let below = match layer {
         Layer::Runtime(_) | Layer::Postgres(_) => chain(options, Some(LayerName::Installer), progress)?,
         Layer::Named(_) | Layer::Packages(_) => on.to_vec(),
     };
+    let is_for_hosts = matches!(layer, Layer::Named(name) if name.is_for_hosts());
+    let tools = if is_for_hosts { None } else { Some(Tools::choose(options, progress)?) };
     let started = os::clock::now();
     lock(&locks.join("downloads")).and_then(|_held| super::downloads::discard_stale(&options.dir))?;
     let maker = Maker::new(options, system, layer)?;
     let log = options.dir.join("log").join(format!("{label}.log"));
     File::create(&log).map_err(at("create", &log))?;
     let mut steps = Steps { label, log, progress };
-    let kept = maker.run(&tools, &mut steps).and_then(|()| maker.keep(&dir, on, started));
+    let filled = match &tools {
+        Some(tools) => maker.run(tools, &below, &mut steps),
+        None => maker.unpack(&mut steps),
+    };
+    let kept = filled.and_then(|()| maker.keep(&dir, on, started));
     // The log has the details of a failure, and a tenant can cause many failures.
     let _ = fs::remove_dir_all(&maker.work);
     kept?;
@@ -185,13 +193,6 @@ struct Maker<'a> {
 
 impl<'a> Maker<'a> {
     fn new(options: &'a StackOptions, system: &'a System, layer: &'a Layer) -> Result<Maker<'a>, StackError> {
-        let needs = [("apt-get", "apt"), ("unshare", "util-linux"), ("setpriv", "util-linux"), ("flock", "util-linux")];
-        for (program, package) in needs.into_iter().chain([("mmdebstrap", "mmdebstrap")]) {
-            let path = std::env::var_os("PATH").unwrap_or_default();
-            if !std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
-                return Err(StackError::Missing { program, package });
-            }
-        }
         let work = options.dir.join(format!("work-{}", layer.label()));
         if let Err(error) = fs::remove_dir_all(&work)
             && error.kind() != io::ErrorKind::NotFound
@@ -212,9 +213,16 @@ impl<'a> Maker<'a> {
         written.map_err(at("write", &path))
     }
 
+    /// As [`Maker::run`], without any program.
+    fn unpack(&self, steps: &mut Steps<'_>) -> Result<(), StackError> {
+        let recipe = Recipe::of(self.layer, self.options.distribution);
+        let apt = Apt::new(self.options, self.system);
+        self.write("packages", &bootstrap::unpack(&apt, &recipe, &self.work.join("upper"), steps)?)
+    }
+
     /// Fill the directory `upper`, and list the packages in it and below in the file `packages`.
-    fn run(&self, on: &[StackLayer], steps: &mut Steps<'_>) -> Result<(), StackError> {
-        let mut command = contained("timeout");
+    fn run(&self, tools: &Tools, on: &[StackLayer], steps: &mut Steps<'_>) -> Result<(), StackError> {
+        let mut command = tools.command(self.options, "timeout");
         // Other layers wait for this one's lock. The end of the namespace's first process kills all that it has started.
         command.args(["--verbose", "--signal=KILL", "--foreground", SCRIPT_TIME_MAX, "/bin/sh"]);
         let below: Vec<String> = on.iter().rev().map(|layer| layer.dir.display().to_string()).collect();
@@ -227,8 +235,8 @@ impl<'a> Maker<'a> {
             Layer::Postgres(server) => return self.install_postgres(*server, &mut command, steps),
             Layer::Named(_) | Layer::Packages(_) => {}
         }
-        let apt = Apt { options: self.options, system: self.system, dir: apt::dir(self.options) };
-        apt.refresh(steps)?;
+        let apt = Apt::new(self.options, self.system);
+        apt.refresh(tools, steps)?;
         let recipe = Recipe::of(self.layer, self.options.distribution);
         self.write(
             "exclude.cfg",

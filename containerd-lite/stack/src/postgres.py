@@ -8,6 +8,7 @@ import asyncio
 import importlib
 import json
 import os
+import platform
 import re
 import sys
 from pathlib import Path
@@ -62,14 +63,21 @@ async def install(request: dict[str, Any]) -> list[Any]:
     rattler = runtimes.load_client()
     channel = request["mirror"] or runtimes.CHANNEL
     gateway = rattler.Gateway(cache_dir=runtimes.CACHE / "index")
-    extensions = ["pgvector", "postgis"] if request["postgis"] else ["pgvector"]
-    specs = [f"postgresql {request['major']}.*", *extensions]
-    try:
-        solved = await rattler.solve([channel], specs, gateway=gateway, virtual_packages=rattler.VirtualPackage.detect())
-    except rattler.exceptions.SolverError as error:
-        sys.stderr.write(f"{error}\n")
-        print(f"refused conda-forge has no PostgreSQL {request['major']} with {' and '.join(extensions)} for this machine", flush=True)
+    required = ["postgis"] if request["postgis"] else []
+    # pgvector has no build for some versions on arm64.
+    for extensions in (["pgvector", *required], required):
+        specs = [f"postgresql {request['major']}.*", *extensions]
+        try:
+            solved = await rattler.solve([channel], specs, gateway=gateway, virtual_packages=rattler.VirtualPackage.detect())
+            break
+        except rattler.exceptions.SolverError as error:
+            sys.stderr.write(f"{error}\n")
+    else:
+        wanted = " with ".join([f"PostgreSQL {request['major']}", *required])
+        print(f"refused conda-forge has no {wanted} for {platform.machine()}", flush=True)
         sys.exit(1)
+    if "pgvector" not in extensions:
+        print(f"step conda-forge has no pgvector for this version on {platform.machine()}, so it is left out", flush=True)
     records = needed(solved, ["postgresql", *extensions])
     for record in records:
         if not record.sha256:
@@ -110,7 +118,8 @@ def main() -> None:
     extensions = prefix / "share/extension"
     for name in TRUSTED:
         control = extensions / f"{name}.control"
-        rewrite(control, f"{control.read_text()}\ntrusted = true\n")
+        if name != "vector" or control.exists():
+            rewrite(control, f"{control.read_text()}\ntrusted = true\n")
     if request["postgis"]:
         trust_postgis(extensions)
     else:

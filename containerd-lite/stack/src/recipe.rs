@@ -49,6 +49,27 @@ const RUN: &[&str] = &[
     "tzdata-legacy",
 ];
 
+/// The programs that the scripts of layers call. Packages do not declare a dependency on essential ones.
+const TOOLS: &[&str] = &[
+    "apt",
+    "base-files",
+    "base-passwd",
+    "coreutils",
+    "dash",
+    "diffutils",
+    "dpkg",
+    "findutils",
+    "grep",
+    "gzip",
+    "libc-bin",
+    "mawk",
+    "mount",
+    "perl",
+    "sed",
+    "tar",
+    "util-linux",
+];
+
 /// `libGL` for wheels that link to it. Its dependencies are drivers, which would double the layer.
 const GL: &[&str] = &["libgl1", "libglvnd0", "libglx0"];
 
@@ -175,7 +196,7 @@ fn named(layer: LayerName) -> Recipe<'static> {
         LayerName::Pgbouncer => (&["libcares2", "libevent-2.1-7t64|libevent-2.1-7", "less"], &[]),
         LayerName::Redis => (&["redis-tools"], &[]),
         LayerName::Mysql => (&[], &["/usr/bin/innochecksum", "/usr/bin/mariadb-check", "/usr/bin/mariadb-upgrade"]),
-        LayerName::Installer => (&[], &[]),
+        LayerName::Installer | LayerName::Tools | LayerName::Restic => (&[], &[]),
     };
     let unpacked: &[&str] = match layer {
         LayerName::Nodejs => &["npm"],
@@ -184,6 +205,8 @@ fn named(layer: LayerName) -> Recipe<'static> {
         LayerName::Redis => &["redis-server"],
         LayerName::Mysql => &["mariadb-server-core", "mariadb-backup"],
         LayerName::Installer => &["python3", "python3-pip-whl"],
+        LayerName::Tools => TOOLS,
+        LayerName::Restic => &["restic"],
         _ => &[],
     };
     let bare: &[&str] = match layer {
@@ -191,6 +214,8 @@ fn named(layer: LayerName) -> Recipe<'static> {
         LayerName::Mysql => &["mariadb-client"],
         // Its dependencies would bring Perl, for scripts that are not used.
         LayerName::Pgbouncer => &["pgbouncer"],
+        // It needs Python only for filters that are not used.
+        LayerName::Tools => &["mmdebstrap"],
         _ => &[],
     };
     Recipe { packages: packages.to_vec(), unpacked, bare, exclude, ..Recipe::default() }

@@ -133,6 +133,19 @@ pub fn of_mirror(mirror: &str, security: Option<&str>, codename: &str) -> Vec<So
     [(mirror, ""), (mirror, "-updates"), (security.unwrap_or(&beside), "-security")].map(source).into()
 }
 
+/// The first URL in a list of apt-transport-mirror(1).
+pub(super) fn first_mirror(list: &str) -> Option<&str> {
+    list.lines().filter_map(|line| line.split_whitespace().next()).find(|url| url.starts_with("http"))
+}
+
+/// The equivalent of a variable such as `http_proxy` in the output of `apt-config dump`.
+pub(super) fn proxy(settings: &str, variable: &str) -> Option<String> {
+    let name = format!("Acquire::{}::Proxy", variable.strip_suffix("_proxy")?);
+    let (_, value) =
+        settings.lines().filter_map(|line| line.split_once(' ')).find(|(key, _)| key.eq_ignore_ascii_case(&name))?;
+    Some(value.trim_matches(['"', ';']).to_owned()).filter(|url| url.starts_with("http"))
+}
+
 /// Format a source in apt's one-line format. `key_path` is the location of the source's own signing key.
 #[must_use]
 pub fn line(source: &Source, key_path: Option<&str>) -> String {

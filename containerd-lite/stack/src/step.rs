@@ -76,14 +76,6 @@ impl Steps<'_> {
     }
 }
 
-/// A command whose processes and mounts do not outlive this thread, however the thread ends.
-pub(super) fn contained(program: &str) -> Command {
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL", "unshare", "--mount", "--pid", "--fork", "--kill-child"]);
-    command.args(["--propagation", "private", program]);
-    command
-}
-
 /// The progress that a status line of apt reports.
 fn percent(line: &str) -> Option<String> {
     let mut parts = line.split(':');

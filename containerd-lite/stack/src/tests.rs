@@ -46,6 +46,18 @@ fn stack_comes_from_the_mirrors_of_the_host_or_from_the_one_that_is_named() {
 }
 
 #[test]
+fn mirror_lists_and_proxies_of_apt_are_followed() {
+    assert_eq!(
+        super::sources::first_mirror("# http://no.test\n\nhttps://a.test/d\tpriority:1\n"),
+        Some("https://a.test/d")
+    );
+    let settings =
+        "Acquire::http \"\";\nAcquire::http::Proxy \"http://p.test:3142\";\nAcquire::https::proxy \"DIRECT\";\n";
+    let proxies = ["http_proxy", "https_proxy", "no_proxy"].map(|name| super::sources::proxy(settings, name));
+    assert_eq!(proxies, [Some("http://p.test:3142".to_owned()), None, None]);
+}
+
+#[test]
 fn deb822_stanzas_become_lines_and_keys_become_files() {
     let text = "Types: deb deb-src\n# note\nURIs: http://a.test/debian http://b.test/debian\nSuites: jammy jammy-updates\n\
         Components: main universe\nSigned-By: /usr/share/keyrings/u.gpg\n\nEnabled: no\nTypes: deb\nURIs: http://c.test\n\

@@ -8,6 +8,7 @@ use api::controller::{BackupDestination, BackupResults};
 use api::keyring::Confidential;
 use api::objects::LATEST;
 use containerd_lite::Agent;
+use containerd_lite::stack::StackOptions;
 use rpc::Client;
 use store_client::{Repeat, StoreClient, Txn};
 use types::{ApiError, Code, Fault, HostId};
@@ -102,7 +103,12 @@ impl Options {
     }
 
     pub(crate) fn repository(&self, sealed: &BackupDestination) -> Result<Repository> {
-        Repository::open(self.opened(sealed)?, &self.dir())
+        self.open_repository(self.opened(sealed)?)
+    }
+
+    pub(crate) fn open_repository(&self, destination: BackupDestination) -> Result<Repository> {
+        let generation = api::objects::stack_generation(&self.store)?;
+        Repository::open(destination, &self.dir(), &StackOptions { generation, ..crate::layers::of_cluster(self) })
     }
 
     /// Commit a transaction that is guarded by the destination being that of `settings`. Results of another are worthless.

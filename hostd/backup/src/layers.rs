@@ -23,6 +23,13 @@ pub(crate) struct SavedLayers {
     folders: BTreeMap<Digest, String>,
 }
 
+impl SavedLayers {
+    /// The architecture of the backup's cluster, if it is not this host's.
+    pub(crate) fn foreign_architecture(&self) -> Option<&str> {
+        Some(self.arch.as_str()).filter(|arch| *arch != std::env::consts::ARCH)
+    }
+}
+
 /// The layers of this host, and through it those of the others.
 pub(crate) fn of_cluster(options: &Options) -> StackOptions {
     StackOptions { run_dir: Some(options.run_dir.clone()), ..of_host(&options.data_dir) }
@@ -76,7 +83,7 @@ pub(crate) fn load(
     alive: Alive<'_>,
 ) -> Result<()> {
     let is_missing = |digest: &Digest| !matches!(share::fetch(stack, digest), Ok(Some(_)));
-    let usable = saved.folders.iter().filter(|_| saved.arch == std::env::consts::ARCH);
+    let usable = saved.folders.iter().filter(|_| saved.foreign_architecture().is_none());
     let missing = usable.filter(|(digest, folder)| wanted(digest, folder) && is_missing(digest));
     let parts = Vec::from_iter(missing.map(|(_, folder)| format!("/{STACK}/{folder}")));
     if parts.is_empty() {

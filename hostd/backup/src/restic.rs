@@ -9,6 +9,7 @@ use std::process::Command;
 
 use api::controller::BackupDestination;
 use bucket::Bucket;
+use containerd_lite::stack::{self, StackOptions};
 use os::file::Durability;
 use rpc::endpoint::percent_decode;
 use types::datastore::BucketUrl;
@@ -71,20 +72,28 @@ pub(crate) struct Repository {
     destination: BackupDestination,
     dir: PathBuf,
     scratch: Scratch,
+    /// The first words of restic's commands.
+    program: Vec<PathBuf>,
+    /// Its version, or an earlier one.
     version: (u32, u32),
     is_sandboxed: bool,
 }
 
-fn version() -> Result<(u32, u32)> {
-    let missing = |why: String| Fault::BackupFailed.error(why).hint("install it on every host: apt-get install restic");
-    let output = Command::new("restic")
-        .arg("version")
-        .output()
-        .map_err(|error| missing(format!("cannot run restic: {error}")))?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let mut numbers = text.split([' ', '.']).skip(1).map_while(|number| number.parse().ok());
-    let version = numbers.next().zip(numbers.next()).filter(|version| *version >= VERSION_MIN);
-    version.ok_or_else(|| missing(format!("backups need restic 0.14 or later, and this is {:.20}", text.trim())))
+/// The cluster's restic. The host's own serves if that cannot be had, so that a restore works without a package mirror.
+fn program(stack: &StackOptions) -> Result<(Vec<PathBuf>, (u32, u32))> {
+    let error = match stack::tools::restic(stack) {
+        Ok(words) => return Ok((words, VERSION_SPARSE)),
+        Err(error) => os::text::chain(&error),
+    };
+    let printed = Command::new("restic").arg("version").output().map(|output| output.stdout).unwrap_or_default();
+    let printed = String::from_utf8_lossy(&printed);
+    let mut numbers = printed.split([' ', '.']).skip(1).map_while(|number| number.parse().ok());
+    let Some(version) = numbers.next().zip(numbers.next()).filter(|version| *version >= VERSION_MIN) else {
+        let hint = "without a Debian mirror, install restic 0.14 or later on the host";
+        return Err(transient(format!("cannot get restic: {error}")).hint(hint));
+    };
+    log::warn!(error; "using the host's restic");
+    Ok((vec!["restic".into()], version))
 }
 
 fn new_scratch(dir: &Path) -> Result<Scratch> {
@@ -97,14 +106,15 @@ fn new_scratch(dir: &Path) -> Result<Scratch> {
 
 impl Repository {
     /// `dir` is for the cache and for temporary files. The destination is not contacted.
-    pub(crate) fn open(destination: BackupDestination, dir: &Path) -> Result<Repository> {
+    pub(crate) fn open(destination: BackupDestination, dir: &Path, stack: &StackOptions) -> Result<Repository> {
         let bucket = Bucket::open(&destination.url.0, &destination.ca);
         let bucket = bucket.map_err(|error| {
             ApiError::invalid("the destination", &format!("is invalid: {}", os::text::chain(&error)))
         })?;
         let scratch = new_scratch(dir)?;
         std::fs::write(scratch.0.join("ca.pem"), &destination.ca).map_err(failed("write a temporary file"))?;
-        Ok(Repository { bucket, destination, dir: dir.to_owned(), scratch, version: version()?, is_sandboxed: false })
+        let (program, version) = program(stack)?;
+        Ok(Repository { bucket, destination, dir: dir.to_owned(), scratch, program, version, is_sandboxed: false })
     }
 
     /// From here on, restic has no network and no credentials, and can only read.
@@ -136,7 +146,9 @@ impl Repository {
 
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL", "nice", "restic", "--quiet"]).env_clear();
+        command.args(["--pdeathsig", "KILL", "nice"]).args(&self.program).arg("--quiet").env_clear();
+        // The C library's resolver would load the host's modules.
+        command.env("GODEBUG", "netdns=go");
         let is_passed = |name: &str| {
             name == "PATH" || name.starts_with("SSL_CERT_") || name.to_ascii_lowercase().ends_with("_proxy")
         };

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use api::backup_tables::{OPERATIONS, SAVED_VOLUMES};
 use api::controller::{BackupDestination, BackupEntry, RestoreChoice};
+use containerd_lite::stack::StackOptions;
 use types::{ApiError, Code, Fault, VolumeName};
 
 use crate::context::{Result, past, time};
@@ -95,9 +96,10 @@ impl Inspected {
     /// If they cannot be downloaded, or are damaged.
     pub fn load_first_layers(&self, destination: BackupDestination, data_dir: &Path) -> Result<()> {
         let Some(saved) = &self.stack else { return Ok(()) };
-        let repository = Repository::open(destination, &data_dir.join("backup"))?;
+        let stack = StackOptions { generation: self.identity.stack_generation, ..layers::of_host(data_dir) };
+        let repository = Repository::open(destination, &data_dir.join("backup"), &stack)?;
         let is_wanted = |_: &types::Digest, folder: &str| layers::is_of_receiver(folder);
-        layers::load(&layers::of_host(data_dir), &repository, (saved, is_wanted), &|| Ok(()))
+        layers::load(&stack, &repository, (saved, is_wanted), &|| Ok(()))
     }
 }
 
@@ -106,7 +108,7 @@ impl Inspected {
 /// # Errors
 /// If the destination is unreachable, the key is wrong, or the choice names no backup or several.
 pub fn inspect(destination: BackupDestination, choice: &RestoreChoice, dir: &Path) -> Result<Inspected> {
-    let repository = Repository::open(destination, dir)?;
+    let repository = Repository::open(destination, dir, &layers::of_host(dir))?;
     let alive = &|| Ok(());
     let catalog = repository.catalog(alive)?;
     let snapshot = choose_cluster(&catalog, choice)?;

@@ -13,7 +13,6 @@ use store_client::Txn;
 use types::{ApiError, Code, Fault};
 
 use crate::context::{Options, Result, failed, now_ms};
-use crate::restic::Repository;
 use crate::task::{self, Task, combined};
 
 /// Time for a host to answer. One of an older version never does.
@@ -70,7 +69,7 @@ pub(crate) fn run(task: &Task<'_>, schedule: BackupSchedule) -> Result<()> {
     let shown = bucket::shown(&destination.url.0);
     check_directory(options, &destination.url.0)?;
     let sealed = options.sealed(&destination)?;
-    let repository = Repository::open(destination, &options.dir())?;
+    let repository = options.open_repository(destination)?;
     let unchanged = |error: ApiError| error.also("nothing was changed");
     task.step(&format!("Testing {shown}: write, list, read and delete"))?;
     repository.bucket.prepare().and_then(|()| repository.bucket.probe()).map_err(failed(&shown)).map_err(unchanged)?;
@@ -83,6 +82,12 @@ pub(crate) fn run(task: &Task<'_>, schedule: BackupSchedule) -> Result<()> {
     })?;
     if repository.is_on_data_disk() {
         task.warn(&format!("{shown} is on the same file system as the host's data: one disk failure would lose both"))?;
+    }
+    if repository.bucket.keeps_old_versions().map_err(failed(&shown)).map_err(unchanged)? {
+        task.warn(&format!(
+            "{shown} keeps old versions of deleted objects, so it grows without limit unless a lifecycle rule expires noncurrent \
+             versions; no such rule could be read"
+        ))?;
     }
     let present = task::present(options)?;
     for host in HOSTS.list(&options.store, &[])?.0.iter().filter(|row| !present.contains(&row.value.id)) {
@@ -137,7 +142,7 @@ pub(crate) fn probe(task: &Task<'_>) -> Result<()> {
     let destination = task.options.opened(task.record.destination.as_ref().unwrap_or(&BackupDestination::default()))?;
     check_directory(task.options, &destination.url.0)?;
     let shown = bucket::shown(&destination.url.0);
-    let repository = Repository::open(destination, &task.options.dir())?;
+    let repository = task.options.open_repository(destination)?;
     repository.bucket.probe().map_err(failed(&shown))?;
     repository.catalog(&|| task.check()).map(drop)
 }

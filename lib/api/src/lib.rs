@@ -32,5 +32,5 @@ pub mod sink_destination;
 pub mod upgrade;
 
 pub use host_api::{
-    blobs, build, cell, datastore, discovery, host, keyring, logs, metrics, paths, scheduling, standbys, trust,
+    blobs, build, cell, datastore, discovery, host, keyring, logs, metrics, paths, scheduling, stamp, standbys, trust,
 };

@@ -18,5 +18,6 @@ pub mod objects;
 pub mod paths;
 pub mod scheduling;
 pub mod services;
+pub mod stamp;
 pub mod standbys;
 pub mod trust;

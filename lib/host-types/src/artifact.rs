@@ -38,10 +38,47 @@ pub struct Artifact {
     pub created_at: Option<String>,
 }
 
+/// This machine's architecture, as Debian and images name it.
+pub const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+
+/// The metadata key with the architecture that an artifact was made for. Without it, that is `amd64`.
+pub const META_ARCHITECTURE: &str = "architecture";
+
+/// Record this machine's architecture in the metadata of a new artifact, unless that names one.
+#[must_use]
+pub fn made_here(mut meta: Map) -> Map {
+    if ARCHITECTURE != "amd64" {
+        meta.entry(META_ARCHITECTURE.into()).or_insert_with(|| ARCHITECTURE.into());
+    }
+    meta
+}
+
 /// The metadata key of an image that a push built. Its value is the path of the Dockerfile.
 pub const META_DOCKERFILE: &str = "dockerfile";
 
 impl Artifact {
+    /// The architecture that it was made for.
+    #[must_use]
+    pub fn architecture(&self) -> &str {
+        self.meta.get(META_ARCHITECTURE).map_or("amd64", String::as_str)
+    }
+
+    /// The warning for an app that has this artifact on hosts of another architecture. Stack layers are built again by themselves.
+    #[must_use]
+    pub fn rebuild_warning(&self, app: &str, hosts: &str) -> Option<String> {
+        let (what, remedy) = match &self.image {
+            _ if self.architecture() == hosts || self.own_layers().is_empty() => return None,
+            Some(image) if self.is_named_image() => {
+                (alloc::format!("the image {} of {app}", image.name), "deploy that image again")
+            }
+            _ => (alloc::format!("the build of {app}"), "push its source again"),
+        };
+        Some(alloc::format!(
+            "{what} is for {}, and the hosts are {hosts}, where its compiled programs cannot run: {remedy}",
+            self.architecture()
+        ))
+    }
+
     /// Whether it is an image that was pulled or imported. One that a push built lasts only as long as its releases.
     #[must_use]
     pub fn is_named_image(&self) -> bool {

@@ -291,9 +291,19 @@ layers! {
     Mysql = "mysql", Some(Run);
     /// Python and pip, for the client that installs runtimes.
     Installer = "installer", Some(Run);
+    /// apt and mmdebstrap, which build the other layers.
+    Tools = "tools", None;
+    /// restic, which hosts run for backups.
+    Restic = "restic", None;
 }
 
 impl LayerName {
+    /// Whether only hosts use it. Such a layer is unpacked without apt, and has its own C library.
+    #[must_use]
+    pub const fn is_for_hosts(self) -> bool {
+        matches!(self, LayerName::Tools | LayerName::Restic)
+    }
+
     /// The layer of this name.
     #[must_use]
     pub fn parse(text: &str) -> Option<LayerName> {

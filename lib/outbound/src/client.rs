@@ -17,6 +17,8 @@ use crate::{Error, ProxySettings, Trust};
 /// Time for the TCP connection, the proxy's tunnel and the TLS handshake together. Allows for several lost packets.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
+const REDIRECTS_MAX: usize = 10;
+
 /// The settings of a [`Client`].
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -120,6 +122,25 @@ impl Client {
         body: &[u8],
     ) -> Result<Response, Error> {
         self.repeat(method, url, headers, body, &[429, 503])
+    }
+
+    /// Send a GET request and follow its redirects, but none from HTTPS to plain HTTP.
+    ///
+    /// # Errors
+    /// If a request got no response, or the redirects lead nowhere.
+    pub fn download(&self, url: &str) -> Result<Response, Error> {
+        let mut url = url.to_owned();
+        for _ in 0..REDIRECTS_MAX {
+            let response = self.send("GET", &url, &[], &[])?;
+            let (301..=303 | 307 | 308, Some(location)) = (response.status, response.header("location")) else {
+                return Ok(response);
+            };
+            let next = crate::redirect_target(&url, location);
+            let next = next.filter(|next| next.starts_with("https://") || !url.starts_with("https://"));
+            url =
+                next.ok_or_else(|| Error::invalid("redirect", "the server redirects to an invalid or insecure URL"))?;
+        }
+        Err(Error::invalid("redirect", format!("there are more than {REDIRECTS_MAX} redirects")))
     }
 
     fn repeat(

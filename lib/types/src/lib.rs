@@ -36,7 +36,7 @@ pub mod trash;
 pub use error::{ApiError, Code};
 pub use fault::Fault;
 pub use host_types::{
-    cell, container, datastore, encryption, error, fault, flynn, host, id, job, limit, listening, network, readiness,
-    secret, stack, step, text, traffic, units,
+    artifact, cell, container, datastore, encryption, error, fault, flynn, host, id, job, limit, listening, network,
+    readiness, secret, stack, step, text, traffic, units,
 };
 pub use id::*;

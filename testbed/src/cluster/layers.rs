@@ -17,6 +17,9 @@ pub const COMMON_LAYERS: [&str; 8] = ["run", "git", "static", "python", "install
 /// The default layers with only the default Python.
 pub const FEW_LAYERS: [&str; 5] = ["run", "git", "static", "python-3.13", "installer"];
 
+/// The layer that every host gets, since any may run a backup.
+const RESTIC: &str = "restic";
+
 /// The names and paths of the cache's entries.
 fn cached() -> impl Iterator<Item = (String, PathBuf)> {
     // Hosts run from the cache, and `cargo xtask` removes old layers only while no process holds this lock.
@@ -57,7 +60,7 @@ impl Cluster {
             Cluster::copy_layers(layers, &stack);
         }
         for (name, from) in cached().filter(|(name, _)| !stack.join(name).exists()) {
-            if is_among(&name, layers) {
+            if is_among(&name, layers) || is_among(&name, &[RESTIC]) {
                 let to = stack.join(&name);
                 std::fs::create_dir(&to).unwrap();
                 std::os::unix::fs::symlink(from.join("fs"), to.join("fs")).unwrap();
@@ -129,6 +132,8 @@ impl Cluster {
         }
         let without_key = |name: &str| name.rsplit_once('-').map(|(layer, _)| layer.to_owned());
         let cached = Vec::from_iter(cached().map(|(name, _)| without_key(&name)));
-        self.save_layers(|name| is_among(name, &COMMON_LAYERS) && !cached.contains(&without_key(name)));
+        self.save_layers(|name| {
+            (is_among(name, &COMMON_LAYERS) || is_among(name, &[RESTIC])) && !cached.contains(&without_key(name))
+        });
     }
 }

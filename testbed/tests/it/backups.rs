@@ -105,6 +105,7 @@ fn cluster_backups_outlast_failures_and_restore_single_things() {
     has(&ok(&host, &["backups"]), "off:");
     let said = ok(&host, &["backups", "setup", &minio.session_url("locked/prod", "write"), "--ca", &ca]);
     has(&said, &format!("Recovery key: {}", ok(&host, &["backups", "key"])));
+    has(&said, "keeps old versions of deleted objects");
     assert!(!ok(&host, &["backups", "--json"]).contains("token="));
     let before = os::clock::wall();
 

@@ -117,6 +117,14 @@ impl Target<'_> {
         if api::datastore::view(&self.task.options.store, wanted.app.as_str())?.is_some() {
             return Ok(());
         }
+        let foreign = self.manifest.stack.as_ref().and_then(crate::layers::SavedLayers::foreign_architecture);
+        if let Some(other) = foreign.filter(|_| wanted.kind == types::datastore::Kind::Postgres) {
+            // C's `char` is signed on x86-64 and unsigned on arm64, and those indexes are sorted by it.
+            let name = &wanted.name;
+            self.task.warn(&format!(
+                "datastore {name} was saved on {other}: run REINDEX on its indexes of pg_trgm and ltree"
+            ))?;
+        }
         let folder = folder_of(wanted.app.as_str()) + &lineage::folder(history);
         let objects = self.repository.bucket.list(&folder).map_err(failed("list an archive"))?;
         let names = Vec::from_iter(objects.iter().map(|object| object.name[folder.len()..].to_owned()));

@@ -164,7 +164,7 @@ impl Layer {
             let server = || PostgresServer::parse(text).map(Layer::Postgres);
             return named.or_else(server).or_else(|| Runtime::parse(text).map(Layer::Runtime));
         };
-        let mut packages = Packages::on(LayerName::parse(base)?);
+        let mut packages = Packages::on(LayerName::parse(base).filter(|base| !base.is_for_hosts())?);
         for item in items.split(':') {
             match item.strip_prefix('@') {
                 Some(locale) => packages.add_locale(locale).ok()?,

@@ -6,7 +6,7 @@ use super::*;
 fn names_parse_back_and_layers_stand_on_known_ones() {
     for layer in LayerName::ALL {
         assert_eq!(Layer::parse(layer.as_str()), Some(layer.into()));
-        assert_eq!(layer.on().is_none(), layer == LayerName::Run);
+        assert_eq!(layer.on().is_none(), layer == LayerName::Run || layer.is_for_hosts());
     }
     for name in
         ["python-3.13", "nodejs-24.1.0", "run:ffmpeg:g++:@de_DE", "php:php-redis", "postgresql-15", "postgis-18"]
