@@ -242,6 +242,7 @@ impl Runtime {
             owner_exit: spec.owner_exit,
             init: spec.init,
             program: spec.program.clone(),
+            label: crate::apparmor::label(),
         };
         let borrowed: Vec<BorrowedFd<'_>> = fds.iter().map(AsFd::as_fd).collect();
         let filter = self.filter(spec.program.seccomp);

@@ -69,7 +69,7 @@ impl Runtime {
             user: if private { JoinedUser::Own } else { JoinedUser::Host },
             stdio: stdio.plan(),
             program: program.clone(),
-            confinement: Confinement::default(),
+            confinement: Confinement { label: crate::apparmor::label(), ..Confinement::default() },
         };
         let fds = stdio.into_fds(target.user_namespace, program);
         let fds = fds.map_err(|source| ExecError::Launch { step: "prepare stdio", source })?;

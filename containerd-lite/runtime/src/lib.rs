@@ -43,6 +43,7 @@
 #![warn(missing_docs)]
 
 mod apart;
+mod apparmor;
 pub mod cgroup;
 mod channel;
 pub mod console;
@@ -61,6 +62,7 @@ mod stage;
 mod sys;
 
 pub use apart::apart;
+pub use apparmor::unload_profile;
 pub use console::Console;
 pub use container::{Created, Exit, Running, Runtime, SavedContainer, Stdio, Target};
 pub use error::{CreateError, DeleteError, ExecError, StartError};

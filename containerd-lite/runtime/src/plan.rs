@@ -94,6 +94,7 @@ pub(crate) struct Create {
     pub(crate) owner_exit: OwnerExit,
     pub(crate) init: Init,
     pub(crate) program: Program,
+    pub(crate) label: Option<Label>,
 }
 
 /// Become a further program of a container. Behind stdio come the descriptors that it keeps; the last is the pidfd of the

@@ -24,7 +24,7 @@ use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
 use serde::{Deserialize, Serialize};
 
 use crate::channel::{Channel, Received};
-use crate::plan::{Create, Join, JoinedUser, Order, StdioPlan};
+use crate::plan::{Create, Join, JoinedUser, Label, Order, StdioPlan};
 use crate::spec::{Init, NewPrivileges, OwnerExit, Program};
 use crate::{INIT_STAGE_ARG, seccomp, sys};
 use bundle::{PidVisibility, Restrictions};
@@ -156,6 +156,7 @@ fn obey(channel: &Channel) -> Result<(), StepError> {
 
 fn create(channel: &Channel, plan: &Create, filter: &[u8], mut fds: Vec<OwnedFd>) -> Result<(), StepError> {
     own_keyring()?;
+    put_on(plan.label.as_ref())?;
     let stdio = take_stdio(plan.stdio, &mut fds);
     let mut work = mounts::Work::new(fds);
     work.execute(&plan.steps)?;
@@ -198,11 +199,7 @@ fn become_first_process(channel: &Channel, plan: &Create, stdio: ProgramStdio) -
 /// (CAP_SYS_PTRACE), and `/proc/PID/{root,cwd,fd,exe}` exposes that process's resources. So all other namespaces are
 /// entered first, and only a child without any access to the host is forked into the container's pid namespace.
 fn join(channel: &Channel, mut plan: Join, filter: &[u8], mut fds: Vec<OwnedFd>) -> Result<(), StepError> {
-    if let Some(label) = plan.confinement.label.take() {
-        // On this process, while its own procfs is in reach: copies have it too, and exec puts it on the program.
-        let put = bundle::open_label(&label).and_then(|mut file| file.write_all(label.text.as_bytes()));
-        put.at(|| String::from("put on the program's label"))?;
-    }
+    put_on(plan.confinement.label.take().as_ref())?;
     let target = fds.pop().ok_or_else(|| StepError::new("join", io::Error::from_raw_os_error(libc::EPROTO)))?;
     let listener = plan.confinement.listener.as_ref().and_then(|_| fds.pop()).map(UnixStream::from);
     enter(&target, plan.user)?;
@@ -228,6 +225,13 @@ fn join(channel: &Channel, mut plan: Join, filter: &[u8], mut fds: Vec<OwnedFd>)
     let fault = bundle::run(&plan.program, stdio, kept, restrictions);
     channel.send(&Report::NotStarted(fault), &[], &[]).ok();
     sys::exit_now(1)
+}
+
+/// Set the label on this process, while its own procfs is in reach. Copies have it too, and exec puts it on the program.
+fn put_on(label: Option<&Label>) -> Result<(), StepError> {
+    let Some(label) = label else { return Ok(()) };
+    let put = bundle::open_label(label).and_then(|mut file| file.write_all(label.text.as_bytes()));
+    put.at(|| String::from("put on the program's label"))
 }
 
 /// The namespaces of the process behind `target`; children are born in its pid namespace.

@@ -70,6 +70,7 @@ pub(super) fn stop(config: &Config, args: &Stop) -> Result<()> {
         let lock = config.data_dir.exists().then(|| datadir::lock(config)).transpose()?;
         // Also removes leftovers that the daemon did not know of.
         sweep(config)?;
+        runtime::unload_profile();
         datadir::remove(config)?;
         drop(lock);
         term::note("removed its data and its configuration");

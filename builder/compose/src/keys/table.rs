@@ -358,7 +358,7 @@ fn security_option(option: &str) -> Class {
     match option.split_once([':', '=']).unwrap_or((option, "true")) {
         ("no-new-privileges", "true") | ("seccomp", "builtin") => Honoured,
         ("no-new-privileges", _) => Refused("a job never gains privileges"),
-        ("apparmor" | "label", _) => Ignored("jobs have no AppArmor profile or SELinux label of their own"),
+        ("apparmor" | "label", _) => Ignored("jobs cannot choose an AppArmor profile or an SELinux label"),
         _ => Refused("the system call filter and the masked paths of a job cannot be changed"),
     }
 }
