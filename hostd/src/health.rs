@@ -164,7 +164,7 @@ fn start_probes(config: &Config, store: &StoreClient, end: &Shutdown) -> Result<
     let end = end.clone();
     let probe = move || -> Result<Vec<HostProbes>, StoreError> {
         let hosts: Vec<HostId> = PRESENCE.list(&store, &[])?.0.into_iter().map(|row| row.value.host).collect();
-        Ok(api::probes::run(&run_dir, &hosts))
+        Ok(api::probes::run(&run_dir, &hosts, &[]))
     };
     let has_failed = |hosts: &[HostProbes]| {
         hosts.iter().flat_map(|host| &host.probes).any(|probe| probe.outcome == ProbeOutcome::Failed)

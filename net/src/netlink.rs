@@ -393,6 +393,15 @@ impl Netlink {
         self.wait("add route", subnet, self.handle.route().add(route.build()).replace().execute())
     }
 
+    /// Route one address to a link that has no address of its own.
+    pub(crate) fn add_host_route(&self, link: u32, to: Ipv4Addr) -> Result<(), NetError> {
+        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+            .destination_prefix(to, 32)
+            .output_interface(link)
+            .scope(RouteScope::Link);
+        self.wait("add route", to, self.handle.route().add(route.build()).execute())
+    }
+
     /// Forget it; fine when there is none.
     pub(crate) fn remove_end(&self, end: FarEnd) -> Result<(), NetError> {
         self.remove_neighbour(end.link, end.address)?;

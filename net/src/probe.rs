@@ -23,6 +23,7 @@ use crate::owner::{Call, Known};
 use crate::ping::ping;
 
 mod cause;
+mod public_ports;
 
 /// The port at which the default gateway is probed: egress filters seldom block it. A refusal counts as a reply.
 const GATEWAY_PORT: u16 = 443;

@@ -157,7 +157,9 @@ fn cluster(config: &Config, seen: &mut Seen) {
     if let Some(cluster) = seen.cluster.as_ref().filter(|cluster| cluster.store.leader.is_some()) {
         let responding: Vec<HostId> =
             cluster.hosts.iter().filter(|host| host.status.is_some()).map(|host| host.id.clone()).collect();
-        seen.probes = api::probes::run(&config.run_dir, &responding);
+        let ports =
+            Vec::from_iter([Some(config.http_port), config.https_port, Some(config.ssh_port)].into_iter().flatten());
+        seen.probes = api::probes::run(&config.run_dir, &responding, &ports);
         let store = StoreClient::new(&api::paths::store_socket(&config.run_dir)).retry_timeout(ANSWER_MAX);
         seen.routers_behind = behind(&store).unwrap_or_default();
     }

@@ -15,8 +15,8 @@ use crate::shell::{self, Output};
 /// Addresses of test hosts and of the uplink. Reserved for benchmarks (RFC 2544).
 const HOST_RANGE: &str = "198.18.0.0/15";
 
-/// Destinations that never take the uplink: hosts, their jobs, and link-local services such as a cloud's metadata.
-const CONFINED: [&str; 4] = [HOST_RANGE, "100.64.0.0/10", "10.213.0.0/16", "169.254.0.0/16"];
+/// Destinations that never take the uplink: hosts, their jobs, and the metadata services of clouds.
+const CONFINED: [&str; 5] = [HOST_RANGE, "100.64.0.0/10", "10.213.0.0/16", "169.254.0.0/16", "168.63.129.16/32"];
 
 const UPLINK_SUBNET: &str = "198.19.255.0/24";
 const UPLINK_ROUTER: &str = "198.19.255.2";

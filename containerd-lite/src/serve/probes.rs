@@ -33,8 +33,11 @@ pub(super) fn run(agent: &Agent, request: &ProbeRequest) -> Result<Vec<Probe>, A
         outbound: policy.and_then(|row| row.value.probe),
         peers: peers.map(|(host, address)| (host.to_string(), *address)).into_map(),
     };
-    let probes = network(agent)?.probe(&targets).map_err(|error| failed(&error))?;
+    let mut probes = network(agent)?.probe(&targets).map_err(|error| failed(&error))?;
     agent.shared.tools.health.probed(&probes);
+    if !request.public_ports.is_empty() {
+        probes.push(network(agent)?.probe_public_ports(&request.public_ports));
+    }
     Ok(probes)
 }
 

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use stdx::IntoTree as _;
 use types::HostId;
-use types::network::{Probe, ProbeOutcome};
+use types::network::{PUBLIC_PORTS_PROBE, Probe, ProbeOutcome};
 
 use crate::host::{PROBE, PROBE_LISTEN, PROBE_TIMEOUT, ProbeRequest};
 use crate::overview::{ANSWER_MAX, ask_all, ask_each};
@@ -23,11 +23,14 @@ pub struct HostProbes {
     pub host: HostId,
     /// Its results.
     pub probes: Vec<Probe>,
+    /// Whether its own firewall lets visitors reach the public ports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub public_ports: Option<Probe>,
 }
 
-/// Run the probes on these hosts at once. A host that cannot run them is reported as skipped.
+/// Run the probes on these hosts at once, and test `public_ports` if there are any. A host that cannot run them is reported as skipped.
 #[must_use]
-pub fn run(run_dir: &Path, hosts: &[HostId]) -> Vec<HostProbes> {
+pub fn run(run_dir: &Path, hosts: &[HostId], public_ports: &[u16]) -> Vec<HostProbes> {
     let listen = |host: &rpc::Client| {
         let mut stream = host.lines(&PROBE_LISTEN, &[], &[], &())?;
         let address: Option<SocketAddrV4> = stream.next().transpose()?;
@@ -40,13 +43,17 @@ pub fn run(run_dir: &Path, hosts: &[HostId]) -> Vec<HostProbes> {
     };
     let peers: BTreeMap<HostId, SocketAddrV4> = listeners.iter().filter_map(address).into_map();
     let answers = ask_each(run_dir, hosts.to_vec(), PROBE_TIMEOUT, |id, host| {
-        host.call(&PROBE, &[], &ProbeRequest { peers: following(&peers, id) })
+        host.call(&PROBE, &[], &ProbeRequest { peers: following(&peers, id), public_ports: public_ports.to_vec() })
     });
     let skipped = |error| {
         let detail = format!("the host did not run the probes: {error}");
         vec![Probe { name: "setup".to_owned(), outcome: ProbeOutcome::Skipped, detail, commands: Vec::new() }]
     };
-    answers.into_iter().map(|(host, answer)| HostProbes { host, probes: answer.unwrap_or_else(skipped) }).collect()
+    let of_host = |(host, answer): (HostId, Result<Vec<Probe>, _>)| {
+        let mut probes = answer.unwrap_or_else(skipped);
+        HostProbes { host, public_ports: probes.pop_if(|last| last.name == PUBLIC_PORTS_PROBE), probes }
+    };
+    answers.into_iter().map(of_host).collect()
 }
 
 /// The hosts that follow `host` in a ring, so that each is probed as often as it probes.

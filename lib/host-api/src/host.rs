@@ -107,6 +107,9 @@ pub const PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30
 pub struct ProbeRequest {
     /// The address from [`PROBE_LISTEN`] of each host. The host ignores its own.
     pub peers: BTreeMap<HostId, SocketAddrV4>,
+    /// The TCP ports that visitors should reach. They are tested by one more probe.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub public_ports: Vec<u16>,
 }
 
 /// The status of a host.

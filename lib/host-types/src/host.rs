@@ -34,7 +34,7 @@ pub struct Host {
     /// All of the host's addresses. Jobs are blocked from connecting to them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
-    /// The addresses at which visitors reach it, going by its interfaces: at most one of each IP version.
+    /// The addresses at which visitors reach it: at most one of each IP version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub public_addresses: Vec<String>,
     /// The port for connections from other hosts; absent if the host accepts none.

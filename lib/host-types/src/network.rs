@@ -118,6 +118,28 @@ impl fmt::Display for HostPort {
     }
 }
 
+/// The services with which clouds hand a machine its credentials and settings. No job reaches them.
+pub const CLOUD_SERVICES: [Destination; 4] = [
+    Destination { address: Ipv4Addr::new(169, 254, 0, 0), prefix: 16, port: None },
+    // Azure. Its name server has the same address, and stays open.
+    Destination { address: Ipv4Addr::new(168, 63, 129, 16), prefix: 32, port: Some(80) },
+    Destination { address: Ipv4Addr::new(168, 63, 129, 16), prefix: 32, port: Some(32_526) },
+    // Alibaba Cloud.
+    Destination { address: Ipv4Addr::new(100, 100, 100, 200), prefix: 32, port: None },
+];
+
+/// Whether an address, at this TCP port or at all of them, is among the [`CLOUD_SERVICES`].
+#[must_use]
+pub fn is_cloud_service(address: Ipv4Addr, port: Option<u16>) -> bool {
+    CLOUD_SERVICES.iter().any(|service| {
+        let common_bits = (service.address.to_bits() ^ address.to_bits()).leading_zeros();
+        common_bits >= u32::from(service.prefix) && service.port.is_none_or(|only| port == Some(only))
+    })
+}
+
+/// The name of the probe that connects to the host's public ports as a visitor.
+pub const PUBLIC_PORTS_PROBE: &str = "public-ports";
+
 /// The result of one probe from inside the network of jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Probe {

@@ -16,9 +16,6 @@ mod marks;
 pub use access::{Access, Grants, JobAccess};
 pub use marks::{MARK_MASK, MARK_PRIORITY, Mark};
 
-/// Link-local addresses: where clouds keep the credentials of the machine.
-const LINK_LOCAL: (Ipv4Addr, u8) = (Ipv4Addr::new(169, 254, 0, 0), 16);
-
 /// The inputs from which the rules are generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
@@ -387,8 +384,8 @@ fn rules(policy: &Policy) -> Vec<Rule> {
         rule("job-out", vec![Match::Linked], Verdict::Accept),
         rule("job-out", vec![Match::Peer], Verdict::Accept),
         rule("job-out", vec![to()], Verdict::Reject),
-        rule("job-out", vec![Match::Destination(link_local())], Verdict::Reject),
     ]);
+    rules.extend(access::cloud_services());
     let mut leaves = vec![Match::Source(*subnet), Match::NotTo(bridge.clone())];
     if let Some(overlay) = &policy.overlay {
         rules.extend(between_hosts(policy, overlay));
@@ -497,10 +494,6 @@ pub(crate) fn single(address: Ipv4Addr) -> Subnet {
 
 fn loopback() -> Subnet {
     Subnet::of(Ipv4Addr::new(127, 0, 0, 0), 8).expect("8 bits are few enough")
-}
-
-fn link_local() -> Subnet {
-    Subnet::of(LINK_LOCAL.0, LINK_LOCAL.1).expect("16 bits are few enough")
 }
 
 /// An operation together with the table it is for, as `nft` writes it.

@@ -216,16 +216,23 @@ fn root_metadata_addresses_are_out_of_reach() {
         return;
     }
     let host = Host::new();
-    host.internet.tool("ip addr add 169.254.169.254/32 dev wan0");
-    host.ns.tool("ip route add 169.254.169.254/32 dev up0");
+    let [link_local, azure, alibaba] =
+        [[169, 254, 169, 254], [168, 63, 129, 16], [100, 100, 100, 200]].map(Ipv4Addr::from);
+    // The stand-ins are in the test's own namespaces, which have no route to anywhere else.
+    for address in [link_local, azure, alibaba] {
+        host.internet.tool(&format!("ip addr add {address}/32 dev wan0"));
+        host.ns.tool(&format!("ip route add {address}/32 dev up0"));
+    }
     let network = host.open(options(&[])).unwrap();
     let inside = Namespace::new();
     network.attach(&job(1), "app", inside.holder).unwrap();
-    let server = host.internet.listen("0.0.0.0:0");
-    let metadata = at(Ipv4Addr::new(169, 254, 169, 254), &server);
-    host.ns.reach(&server, metadata);
-    inside.cannot_reach(metadata);
-    inside.reach(&server, at(INTERNET, &server));
+    let [web, agent, dns] = ["0.0.0.0:80", "0.0.0.0:32526", "0.0.0.0:53"].map(|address| host.internet.listen(address));
+    for (address, server) in [(link_local, &web), (azure, &web), (azure, &agent), (alibaba, &web)] {
+        host.ns.reach(server, at(address, server));
+        inside.cannot_reach(at(address, server));
+    }
+    inside.reach(&dns, at(azure, &dns));
+    inside.reach(&web, at(INTERNET, &web));
 }
 
 #[test]

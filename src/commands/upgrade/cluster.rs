@@ -140,7 +140,7 @@ impl Cluster {
     /// The first failure of the job network's probes.
     pub(super) fn probe(&self, seen: &Seen) -> Option<String> {
         let hosts = Vec::from_iter(seen.hosts.iter().map(|(host, _)| host.clone()));
-        api::probes::run(&self.config.run_dir, &hosts).into_iter().find_map(|found| {
+        api::probes::run(&self.config.run_dir, &hosts, &[]).into_iter().find_map(|found| {
             let failed = found.probes.into_iter().find(|probe| probe.outcome == ProbeOutcome::Failed)?;
             Some(format!("{}: {}", found.host, failed.detail))
         })

@@ -136,6 +136,18 @@ fn doctor(host: &Cluster) -> (i32, serde_json::Value) {
     (output.code, serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{output}")))
 }
 
+/// `doctor` names the public ports that the firewall closes, and its commands open them.
+fn open_as_advised(host: &Cluster, expected: &str) {
+    let closed = || {
+        doctor(host).1["findings"].as_array().unwrap().iter().find(|one| one["code"] == "public_port_closed").cloned()
+    };
+    let finding = closed().expect("a finding");
+    assert!(finding["what"].as_str().unwrap().contains(expected), "{finding:#}");
+    finding["commands"].as_array().unwrap().iter().for_each(|command| drop(sh(host, command.as_str().unwrap())));
+    assert_eq!(closed(), None);
+    assert!(host.slipway(&["doctor"]).stdout.contains("ports      open"));
+}
+
 /// Undoes a test's firewall, also when the test fails.
 struct Undo<'a>(&'a Cluster, &'a str);
 
@@ -172,6 +184,8 @@ fn cluster_jobs_work_beside_ufw() {
     let restored = "iptables -S FORWARD | grep -q :transit; iptables -S INPUT | grep -q :local";
     site.change("ufw allow 22,80,443,2222/tcp; ufw --force enable", restored);
     site.change("ufw reload", restored);
+    sh(site.host(), "ufw delete allow 22,80,443,2222/tcp; ufw allow 2222/tcp");
+    open_as_advised(site.host(), "closes TCP ports 80, 443 to");
     // The store's port is open to the other host, and to no other machine.
     let connect = format!("exec 3<>/dev/tcp/{}/7401", site.host().net.address());
     assert_eq!(site.hosts.hosts[1].inside("timeout", &["5", "bash", "-c", &connect]).code, 0);
@@ -199,6 +213,7 @@ fn cluster_jobs_work_beside_firewalld() {
     );
     site.change("firewall-cmd --add-service=http", &restored);
     site.change("firewall-cmd --reload", &restored);
+    open_as_advised(site.host(), "closes TCP ports 80, 443, 2222 to");
 
     // The operator's choice of a zone is respected, so doctor has to name it.
     sh(site.host(), &format!("firewall-cmd --zone=block --change-interface={}0", site.instance()));

@@ -128,7 +128,17 @@ fn of_probes(seen: &Seen) -> Vec<Finding> {
         }
         all.push(finding);
     }
+    for (host, probe) in public_ports(seen).filter(|(_, probe)| probe.outcome == ProbeOutcome::Failed) {
+        let mut finding = found(Fault::PublicPortClosed, format!("{host}: {}", probe.detail));
+        finding.todo.extend(probe.commands.iter().cloned());
+        // The port may be open to a proxy or a private network alone.
+        all.push(Finding { weight: Weight::Note, commands: probe.commands.clone(), ..finding });
+    }
     all
+}
+
+fn public_ports(seen: &Seen) -> impl Iterator<Item = (&HostId, &Probe)> {
+    seen.probes.iter().filter_map(|host| Some((&host.host, host.public_ports.as_ref()?)))
 }
 
 /// All findings, causes before their effects.
@@ -258,6 +268,10 @@ pub(super) fn fine(seen: &Seen) -> Vec<String> {
     let passed: Vec<&str> = passed.difference(&failed).copied().collect();
     if !passed.is_empty() {
         all.push(format!("network    {}", passed.join(", ")));
+    }
+    if public_ports(seen).filter(|(_, probe)| probe.outcome == ProbeOutcome::Passed).count() == seen.probes.len().max(1)
+    {
+        all.push("ports      open in the firewall of each host".to_owned());
     }
     let several = seen.cluster.as_ref().filter(|cluster| cluster.hosts.len() > 1);
     if let Some(encryption) = several.and_then(|cluster| cluster.encryption.as_ref()) {

@@ -45,7 +45,9 @@ fn destination(text: &str) -> Result<String, &'static str> {
 /// An exception that could never take effect is refused.
 fn exception(text: &str) -> Result<String, &'static str> {
     match text.parse::<Destination>()? {
-        to if to.address.is_link_local() => Err("is link-local: cloud metadata addresses stay closed to jobs"),
+        to if types::network::is_cloud_service(to.address, to.port) => {
+            Err("is a cloud's metadata address, which stays closed to jobs")
+        }
         to if to.address.is_loopback() => Err("is a loopback address: open a port of the host instead"),
         to => Ok(to.to_string()),
     }
@@ -76,7 +78,11 @@ fn probe(text: &str) -> Result<String, Invalid> {
     let (host, port) = text.split_once(':').ok_or_else(invalid)?;
     let port: u16 = port.parse().ok().filter(|port| *port != 0).ok_or_else(invalid)?;
     let is_valid = match host.parse::<Ipv4Addr>() {
-        Ok(address) => !(address.is_loopback() || address.is_link_local() || address.is_unspecified()),
+        Ok(address) => {
+            !(address.is_loopback()
+                || types::network::is_cloud_service(address, Some(port))
+                || address.is_unspecified())
+        }
         Err(_) => {
             (1..=253).contains(&host.len()) && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.".contains(&b))
         }

@@ -84,7 +84,10 @@ pub(crate) fn put_of_app(app: &App, network: &AppNetwork) -> Change {
 /// `POST /network/probe`
 pub(crate) fn probe(controller: &Controller) -> Result<Vec<HostProbes>, ApiError> {
     let hosts: Vec<_> = HOSTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value.id).collect();
-    Ok(probes::run(&controller.run_dir, &hosts))
+    let ports = Vec::from_iter(
+        [Some(controller.http_port), controller.https_port, Some(controller.ssh_port)].into_iter().flatten(),
+    );
+    Ok(probes::run(&controller.run_dir, &hosts, &ports))
 }
 
 /// `GET /network/encryption`

@@ -197,7 +197,7 @@ fn fail_probe(seen: &mut Observation, host: &str) {
         detail: "from a job to a job on two: dropped".to_owned(),
         commands: Vec::new(),
     };
-    seen.probes.as_mut().unwrap().push(HostProbes { host: id(host), probes: vec![probe] });
+    seen.probes.as_mut().unwrap().push(HostProbes { host: id(host), probes: vec![probe], public_ports: None });
 }
 
 fn failing() -> Vec<FailingDelivery> {

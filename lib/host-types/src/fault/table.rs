@@ -421,7 +421,7 @@ faults! {
             ["`slipway cluster add` connects to a cluster on other machines; on a server, `slipway init` or `slipway join` makes it a host"];
         /// The machine does not meet the requirements for a host.
         MachineUnfit = "machine_unfit", Validation,
-            "`init` and `join` check the kernel, the distribution, the memory and the required programs before they create anything.",
+            "`init` and `join` check the kernel, the memory, the required programs and the architecture before they create anything.",
             ["fix the reported problem, then run the command again"];
         /// The subnet for jobs overlaps a route of this machine.
         SubnetOverlaps = "subnet_overlaps", Conflict,
@@ -741,6 +741,10 @@ faults! {
         JobNetworkBlocked = "job_network_blocked", Unavailable,
             "A firewall rule, a route or a kernel setting of the host blocks traffic that jobs need.",
             ["change the rule or setting that the message names, then run `slipway doctor` again"];
+        /// The host's firewall keeps visitors from a public port.
+        PublicPortClosed = "public_port_closed", Unavailable,
+            "A connection from an unknown address did not reach the router or the git receiver. That is right if only certain addresses or interfaces are allowed.",
+            ["open the port in the host's firewall, if everybody should reach it"];
         /// The host's address has changed.
         AddressChanged = "address_changed", Unavailable,
             "The other hosts still use its old address.",
@@ -751,7 +755,7 @@ faults! {
             ["`slipway upgrade FILE` installs one package or binary on every host"];
         /// The file for an upgrade cannot be used.
         UpgradeInvalid = "upgrade_invalid", Validation,
-            "Its checksum is wrong, or its binary does not run on a host. Nothing was installed.",
+            "Its checksum or its signature is wrong or missing, or its binary does not run on a host. Nothing was installed.",
             ["download the release again, and check that it is for the architecture of the hosts"];
         /// The cluster is not in a state to be upgraded.
         UpgradeRefused = "upgrade_refused", Conflict,

@@ -3,7 +3,7 @@
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 
-use host_types::network::{Destination, HostPort};
+use host_types::network::{CLOUD_SERVICES, Destination, HostPort};
 
 use super::{Match, Policy, Rule, Verdict, single};
 use crate::core::subnet::Subnet;
@@ -63,16 +63,22 @@ pub(super) fn outbound(access: &JobAccess) -> Vec<Rule> {
     if access.deny.is_empty() {
         return Vec::new();
     }
-    let rule = |job: Option<Ipv4Addr>, to: &Destination, then| {
-        let range = Subnet::of(to.address, to.prefix.min(32)).expect("at most 32 bits");
-        let source = job.map(|job| Match::Source(single(job)));
-        let when = source.into_iter().chain([Match::Destination(range)]).chain(to.port.map(Match::Tcp)).collect();
-        Rule { chain: "job-out", when, then }
-    };
     let mut rules: Vec<Rule> = access.allow.iter().map(|to| rule(None, to, Verdict::Accept)).collect();
     for (job, grants) in &access.jobs {
         rules.extend(grants.allow.iter().map(|to| rule(Some(*job), to, Verdict::Accept)));
     }
     rules.extend(access.deny.iter().map(|to| rule(None, to, Verdict::Reject)));
     rules
+}
+
+/// The rules that keep jobs from the services that a cloud offers to its machines.
+pub(super) fn cloud_services() -> impl Iterator<Item = Rule> {
+    CLOUD_SERVICES.iter().map(|to| rule(None, to, Verdict::Reject))
+}
+
+fn rule(job: Option<Ipv4Addr>, to: &Destination, then: Verdict) -> Rule {
+    let range = Subnet::of(to.address, to.prefix.min(32)).expect("at most 32 bits");
+    let source = job.map(|job| Match::Source(single(job)));
+    let when = source.into_iter().chain([Match::Destination(range)]).chain(to.port.map(Match::Tcp)).collect();
+    Rule { chain: "job-out", when, then }
 }

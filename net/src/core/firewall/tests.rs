@@ -72,6 +72,9 @@ add rule inet slipway job-out ip saddr . ip daddr . tcp dport @links accept
 add rule inet slipway job-out ip saddr . ip daddr @peers accept
 add rule inet slipway job-out oifname "slipway0" reject with icmpx admin-prohibited
 add rule inet slipway job-out ip daddr 169.254.0.0/16 reject with icmpx admin-prohibited
+add rule inet slipway job-out ip daddr 168.63.129.16 tcp dport 80 reject with icmpx admin-prohibited
+add rule inet slipway job-out ip daddr 168.63.129.16 tcp dport 32526 reject with icmpx admin-prohibited
+add rule inet slipway job-out ip daddr 100.100.100.200 reject with icmpx admin-prohibited
 add rule inet slipway job-out accept
 add rule inet slipway job-in ct state established,related accept
 add rule inet slipway job-in ct status dnat accept

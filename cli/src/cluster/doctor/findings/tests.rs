@@ -121,7 +121,8 @@ fn failed_probes_are_findings_with_their_commands_once_and_skipped_ones_are_not(
         probe("host-to-job", ProbeOutcome::Failed),
         probe("outbound", ProbeOutcome::Skipped),
     ];
-    let seen = Seen { probes: vec![HostProbes { host: HostId::parse("one").unwrap(), probes }], ..well() };
+    let seen =
+        Seen { probes: vec![HostProbes { host: HostId::parse("one").unwrap(), probes, public_ports: None }], ..well() };
     let found: Vec<_> = judge(&seen).into_iter().map(|finding| (finding.code, finding.commands.len())).collect();
     assert_eq!(found, [(Fault::JobNetworkBlocked, 1), (Fault::JobNetworkBlocked, 0)]);
     assert_eq!(skipped(&seen), ["one: outbound: why"]);
