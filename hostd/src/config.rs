@@ -65,6 +65,9 @@ pub struct Raw {
     /// The address advertised to other hosts. Default: that of the interface with the default route.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
+    /// The addresses at which visitors reach this host, at most one of each IP version. Default: those of its interfaces.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub public_addresses: Vec<IpAddr>,
     /// The cluster port; the store uses the next one. Without it the host is standalone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
@@ -93,6 +96,7 @@ pub struct Config {
     pub subnet: Subnet,
     pub instance: String,
     pub address: Option<IpAddr>,
+    pub public_addresses: Vec<IpAddr>,
     pub port: Option<u16>,
     pub store: Option<String>,
     pub no_dashboard: bool,
@@ -163,6 +167,7 @@ impl Raw {
             subnet: Subnet::parse(&raw.subnet.unwrap_or_default())?,
             instance: raw.instance.unwrap_or_default(),
             address: raw.address,
+            public_addresses: raw.public_addresses,
             port: raw.port,
             store: raw.store,
             file: file.to_path_buf(),
@@ -180,6 +185,7 @@ impl Raw {
         proxies(&config.trusted_proxies)?;
         check_headers(&config)?;
         proxies(&config.proxy_protocol_from)?;
+        check_public_addresses(&config.public_addresses)?;
         check_instance(&config.instance)?;
         // A unix socket's path has 108 bytes at most, and the longest of ours is 40 below the run directory.
         if config.run_dir.as_os_str().len() > 60 {
@@ -264,6 +270,17 @@ fn check_headers(config: &Config) -> Result<()> {
                 .error("a trusted header has no effect without a trusted proxy")
                 .hint("add --trusted-proxy ADDRESS")
         );
+    }
+    Ok(())
+}
+
+fn check_public_addresses(addresses: &[IpAddr]) -> Result<()> {
+    if let Some(bad) = addresses.iter().find(|one| one.is_loopback() || one.is_unspecified() || one.is_multicast()) {
+        bail!(Fault::Validation.error(format!("no visitor can reach the public address {bad}")));
+    }
+    let ipv4 = addresses.iter().filter(|one| one.is_ipv4()).count();
+    if ipv4 > 1 || addresses.len() - ipv4 > 1 {
+        bail!(Fault::Validation.error("a host has at most one public address of each IP version"));
     }
     Ok(())
 }

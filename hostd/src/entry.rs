@@ -24,13 +24,26 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay after the store has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// This host's public addresses, going by its interfaces.
-pub(crate) fn public_addresses(config: &Config) -> Result<Vec<IpAddr>> {
+/// This host's public addresses: the configured ones, and for another IP version that of its interfaces.
+///
+/// # Errors
+/// If the interfaces cannot be listed.
+pub fn public_addresses(config: &Config) -> Result<Vec<IpAddr>> {
     let advertised = if let IpAddr::V4(address) = config.reached_at()? { Some(address) } else { None };
+    let uplink = net::uplink_address()?;
     let others = net::own_addresses(&crate::bootstrap::bridge(config))?;
-    let own = Vec::from_iter(advertised.into_iter().chain(net::uplink_address()?).chain(others));
+    let own = Vec::from_iter(advertised.into_iter().chain(uplink).chain(others));
     // The file is absent where IPv6 is turned off.
-    Ok(crate::core::entry::public_addresses(&own, &std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default()))
+    let mut found =
+        crate::core::entry::public_addresses(&own, &std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default());
+    // Without a default route, nobody outside gets a response from the IPv4 address.
+    if uplink.is_none() && found.iter().any(IpAddr::is_ipv6) {
+        found.retain(IpAddr::is_ipv6);
+    }
+    found.retain(|own| config.public_addresses.iter().all(|given| given.is_ipv4() != own.is_ipv4()));
+    found.extend(&config.public_addresses);
+    found.sort();
+    Ok(found)
 }
 
 /// Keeps this host's row, and runs the hook when it is this host's turn, until `shutdown`.

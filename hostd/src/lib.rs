@@ -38,5 +38,6 @@ pub mod upgrade;
 
 pub use self::core::admission::EXTERNAL_STORE;
 pub use daemon::{LOG_FILE, log_file, run};
+pub use entry::public_addresses;
 pub use heap::trim_heap;
 pub use membership::{copies, drain, invitations, members, recovery, removal};

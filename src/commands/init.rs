@@ -82,6 +82,9 @@ pub(crate) struct Init {
     /// Address advertised to other hosts [default: that of the interface with the default route]
     #[arg(long, value_name = "ADDRESS")]
     address: Option<IpAddr>,
+    /// Address at which visitors reach this host, if no interface has it [default: those of its interfaces]
+    #[arg(long = "public-address", value_name = "ADDRESS")]
+    public_addresses: Vec<IpAddr>,
     /// Cluster port for other hosts and remote clients; the store uses the next one [default: none]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
@@ -184,6 +187,7 @@ fn merge(args: &Init, existing: Raw, current_domain: Option<&str>) -> Result<Raw
         subnet: choose("subnet", args.subnet.clone(), existing.subnet, fresh)?,
         instance: choose("instance", args.instance.clone(), existing.instance, fresh)?,
         address: args.address.or(existing.address),
+        public_addresses: given_or(&args.public_addresses, existing.public_addresses),
         port: args.port.or(existing.port),
         store: choose("store", args.store.clone(), existing.store, fresh)?,
         no_dashboard: args.no_dashboard || existing.no_dashboard,
@@ -271,6 +275,9 @@ fn report(config: &Config, domain: &str, acme: Option<&AcmeSettings>, fresh: boo
         }
         None => term::out(&format!("Apps answer at {}", config.url(&name))),
     }
+    if fresh {
+        preflight::note_public_address(config);
+    }
     if fresh && config.https_port.is_none() {
         term::note("this host has no port for HTTPS; `slipway init --https-port PORT` chooses one");
     } else if let Some(way) = cli::routes::acme::way_to_https(&config.domain, acme).filter(|_| fresh) {
@@ -327,6 +334,6 @@ fn check_disk(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-fn given_or(given: &[String], existing: Vec<String>) -> Vec<String> {
+fn given_or<T: Clone>(given: &[T], existing: Vec<T>) -> Vec<T> {
     if given.is_empty() { existing } else { given.to_vec() }
 }

@@ -86,6 +86,11 @@ fn create(context: &Context, config: &Config, store: &StoreClient, minutes: u64)
         return term::json(&serde_json::json!({ "token": invitation, "expires_ms": expires_ms }));
     }
     term::out(&invitation);
+    if config.reached_at()?.is_loopback() {
+        term::note(
+            "warning: no other machine can use it: this host has no default route for IPv4, and `slipway init --address` names its address on a private network",
+        );
+    }
     term::note(&format!("valid for one host, for {minutes} minutes"));
     term::note(&format!("next, on that host: slipway join {invitation}"));
     Ok(())
@@ -117,6 +122,9 @@ pub(crate) fn open_api(context: &Context) -> Result<(SocketAddr, String)> {
     let record = os::clock::wait_for(CERTIFICATE_WAIT, || OUTSIDE.get(&store, &[AUTHORITY_ID]).transpose());
     let record = record.context("the cluster has no API certificate yet: its first host is still starting")??;
     let pin = rpc::tls::pin_of(&trust::der_of(&record.value.certificate)?);
-    let address = SocketAddr::new(config.reached_at()?, config.port.unwrap_or(PORT));
+    let address = SocketAddr::new(
+        config.public_addresses.first().copied().map_or_else(|| config.reached_at(), Ok)?,
+        config.port.unwrap_or(PORT),
+    );
     Ok((address, pin))
 }

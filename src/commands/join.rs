@@ -1,6 +1,6 @@
 //! `join`: add this machine to an existing cluster.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -28,9 +28,12 @@ pub(crate) struct Join {
     /// Host id [default: the machine's host name]
     #[arg(long, value_name = "ID")]
     host: Option<String>,
-    /// Address advertised to other hosts [default: that of the interface with the default route]
+    /// Address advertised to other hosts [default: the one from which it reaches the invitation's host]
     #[arg(long, value_name = "ADDRESS")]
     address: Option<IpAddr>,
+    /// Address at which visitors reach this host, if no interface has it [default: those of its interfaces]
+    #[arg(long = "public-address", value_name = "ADDRESS")]
+    public_addresses: Vec<IpAddr>,
     /// Cluster port; the store uses the next one [default: 7400]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
@@ -70,7 +73,8 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
     let address = if address.contains(':') { address.to_owned() } else { format!("{address}:{PORT}") };
     let raw = Raw {
         host: args.host,
-        address: args.address,
+        address: args.address.or_else(|| private_address(&address)),
+        public_addresses: args.public_addresses,
         port: args.port.or(Some(PORT)),
         http_port: args.http_port,
         ssh_port: args.ssh_port,
@@ -98,6 +102,7 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
         opens_seals: true,
         routes: routes.iter().map(|route| route.destination.to_string()).collect(),
         wireguard: Some(net::has_wireguard()),
+        architecture: Some(types::artifact::ARCHITECTURE.to_owned()),
     };
     let reply = request_join(&address, &token, &request)?;
     let raw = Raw { cluster: Some(reply.cluster), domain: Some(reply.domain), subnet: Some(reply.subnet), ..raw };
@@ -120,6 +125,7 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
         term::json(&raw)?;
     } else {
         term::out(&format!("Joined cluster {} as host {}", joined.cluster, joined.host));
+        preflight::note_public_address(&joined);
     }
     if args.start {
         crate::commands::host::start(&joined, true)?;
@@ -130,6 +136,18 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
         term::note("next: slipway host start");
     }
     Ok(())
+}
+
+/// This machine's address on the way to a host, if that way is not the default route, as on a cloud's private network.
+fn private_address(host: &str) -> Option<IpAddr> {
+    // Connecting a UDP socket chooses a route, and sends nothing.
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect(host).ok()?;
+    let own = socket.local_addr().ok()?.ip();
+    let is_default = net::uplink_address().ok()?.is_some_and(|uplink| own == uplink);
+    let found = Some(own).filter(|own| !is_default && !own.is_loopback())?;
+    term::note(&format!("the other hosts will reach this one at {found}; --address chooses another"));
+    Some(found)
 }
 
 fn request_join(address: &str, token: &Token, request: &JoinRequest) -> Result<JoinReply> {

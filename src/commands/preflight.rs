@@ -7,6 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use cli::support::term;
+use containerd_lite::stack::{StackOptions, tools};
 use hostd::bootstrap;
 use hostd::config::Config;
 use net::HostRoute;
@@ -16,7 +17,7 @@ use types::Fault;
 
 mod core;
 
-use self::core::{Machine, PROGRAMS, Severity};
+use self::core::{Machine, Severity};
 pub(crate) use self::core::{Purpose, choose_subnet, refuse_overlap};
 
 /// Fails with all errors at once if the machine cannot be a host, and prints the warnings.
@@ -39,6 +40,21 @@ pub(crate) fn check(config: &Config, purpose: Purpose) -> Result<()> {
     Err(Fault::MachineUnfit.error(format!("this machine cannot be a host: {}", problems.join("; "))).hint(hint).into())
 }
 
+/// Ask for the public address of a host with a public domain, if its interfaces have none.
+pub(crate) fn note_public_address(config: &Config) {
+    let addresses = hostd::public_addresses(config).unwrap_or_default();
+    let is_for_the_internet = api::acme::AcmeSettings::default().can_certify(&format!("app.{}", config.domain));
+    let private = addresses
+        .iter()
+        .find(|address| !api::entry::is_public(**address) && !config.public_addresses.contains(address));
+    if let Some(private) = private.filter(|_| is_for_the_internet) {
+        term::note(&format!(
+            "{private} is a private address; if the provider maps a public one to it, put that into DNS, and name it with \
+             `slipway init --public-address ADDRESS`"
+        ));
+    }
+}
+
 /// The routes that a subnet for jobs must not overlap.
 pub(crate) fn routes(config: &Config) -> Result<Vec<HostRoute>> {
     Ok(core::in_use(net::routes().context("list this machine's routes")?, &bootstrap::bridge(config)))
@@ -46,22 +62,21 @@ pub(crate) fn routes(config: &Config) -> Result<Vec<HostRoute>> {
 
 fn machine(config: &Config) -> Result<Machine> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    // A daemon under systemd has the default directories, regardless of this shell's PATH.
-    let dirs: Vec<_> = std::env::split_paths(&path).chain(["/usr/sbin", "/usr/bin"].map(Into::into)).collect();
     let groups = Hierarchies::detect()?;
     let has =
         |controller: &Controller| groups.v1.contains_key(controller) || groups.v2_controllers.contains(controller);
     // The directory may not exist yet.
     let disk = config.data_dir.ancestors().find_map(|dir| Some((dir, statfs(dir).ok()?)));
+    let kernel = read("/proc/sys/kernel/osrelease").trim().to_owned();
+    let modules = ["builtin", "dep"].map(|list| read(&format!("/lib/modules/{kernel}/modules.{list}")));
     Ok(Machine {
-        kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
-        os_release: read("/etc/os-release"),
+        kernel,
+        missing_modules: core::missing_modules(&modules),
+        has_mirror: StackOptions::of_host(config.data_dir.join("stack")).has_mirror(),
+        is_ipv6_only: net::uplink_address()?.is_none() && core::has_ipv6_default_route(&read("/proc/net/ipv6_route")),
+        has_ipv6_address: config.address.is_some_and(|address| address.is_ipv6()),
         memory_bytes: os::memory::total_bytes(),
-        missing_programs: PROGRAMS
-            .into_iter()
-            .filter(|(name, _)| !dirs.iter().any(|dir| dir.join(name).is_file()))
-            .collect(),
+        missing_programs: tools::HOST_PROGRAMS.into_iter().filter(|(name, _)| !tools::has_program(name)).collect(),
         missing_controllers: [Controller::Memory, Controller::Cpu, Controller::Pids]
             .into_iter()
             .filter(|one| !has(one))

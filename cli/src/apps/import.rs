@@ -89,6 +89,7 @@ pub(crate) fn import(context: &Context, args: &Import) -> Result<()> {
     let mut contents = archive::read(&mut input, &mut begin, &mut store)?;
     override_variables(&mut contents, variables);
     let name = wanted.unwrap_or_else(|| contents.app.name.clone());
+    warn_of_architecture(&controller, &mut contents, &name);
     let (new, notes) = request::build(&contents, &name, &front.domain, artifacts(&controller, &contents)?);
     let imported = submit::submit(&controller, &new)?;
     imported.warnings.iter().map(describe).chain(notes).for_each(|note| term::note(&note));
@@ -159,6 +160,20 @@ pub(crate) fn store(controller: &Client, digest: &Digest, size: u64, content: &m
     let mut watched = Watched::new(content, &format!("layer {}", digest.short()), size);
     send(Body::Reader(&mut watched)).with_context(|| format!("store layer {}", digest.short()))?;
     Ok(())
+}
+
+/// Say what must be rebuilt for this cluster's hosts, and keep that on record in the artifacts.
+fn warn_of_architecture(controller: &Client, contents: &mut Contents, name: &AppName) {
+    // An older controller has no such endpoint, and runs only on amd64.
+    let known =
+        controller.call(&endpoints::REGISTRIES, &[], &()).map_or("amd64".to_owned(), |known| known.architecture);
+    let hosts = image::Platform::linux(&known).architecture;
+    for artifact in &mut contents.artifacts {
+        if let Some(warning) = artifact.rebuild_warning(name.as_str(), &hosts) {
+            term::note(&format!("warning: {warning}"));
+            artifact.meta.insert(types::artifact::META_ARCHITECTURE.to_owned(), artifact.architecture().to_owned());
+        }
+    }
 }
 
 /// The exported artifacts for this cluster. Missing stack layers are built first.

@@ -24,6 +24,7 @@ pub(crate) struct Policy {
     /// The admitting host's own subnet, which determines the job network.
     pub(crate) subnet: Subnet,
     pub(crate) has_external_store: bool,
+    pub(crate) architecture: &'static str,
     /// Whether traffic between hosts is encrypted, or is about to be.
     pub(crate) needs_wireguard: bool,
 }
@@ -98,6 +99,14 @@ impl Policy {
             .ok_or_else(|| Fault::InvitationInvalid.error("the token was used already, or does not exist"))?;
         if row.value.expires_ms < now_ms {
             return Err(Fault::InvitationExpired.error("the token has expired"));
+        }
+        let architecture = request.architecture.as_deref().unwrap_or("amd64");
+        if architecture != self.architecture {
+            let text =
+                format!("the hosts of this cluster are {}, and this machine is {architecture:.16}", self.architecture);
+            return Err(Fault::MachineUnfit
+                .error(text)
+                .hint("join a machine of the same architecture: every host runs every build"));
         }
         // System jobs listen on the same ports on every host.
         let ports = [("http-port", request.http_port, self.http_port), ("ssh-port", request.ssh_port, self.ssh_port)];

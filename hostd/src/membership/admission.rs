@@ -52,6 +52,7 @@ impl State {
             http_port: self.config.http_port,
             ssh_port: self.config.ssh_port,
             subnet: self.config.subnet,
+            architecture: types::artifact::ARCHITECTURE,
             has_external_store: self.config.store.is_some(),
         };
         let token = policy.token(request)?;

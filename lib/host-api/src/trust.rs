@@ -105,6 +105,9 @@ pub struct JoinRequest {
     /// Whether its kernel has WireGuard. Older versions omit the field.
     #[serde(default)]
     pub wireguard: Option<bool>,
+    /// Its architecture: `amd64` or `arm64`. Older versions, which ran only on amd64, omit the field.
+    #[serde(default)]
+    pub architecture: Option<String>,
 }
 
 /// The configuration that a new host needs.

@@ -14,19 +14,8 @@ const MEMORY_BYTES_MIN: u64 = 700 << 20;
 /// The stack, layers and logs of even one app need this much.
 const DISK_BYTES_MIN: u64 = 1 << 30;
 
-/// The Debian releases that are tested.
-const TESTED: [&str; 2] = ["12", "13"];
-
-/// Programs that make and copy stack layers, each with its package.
-pub(super) const PROGRAMS: [(&str, &str); 7] = [
-    ("apt-get", "apt"),
-    ("flock", "util-linux"),
-    ("mmdebstrap", "mmdebstrap"),
-    ("mount", "mount"),
-    ("setpriv", "util-linux"),
-    ("tar", "tar"),
-    ("unshare", "util-linux"),
-];
+/// The kernel modules for the roots and the network of jobs. Kernels for small virtual machines and boards leave some out.
+const MODULES: [&str; 6] = ["bridge", "nf_tables", "nft_masq", "overlay", "veth", "vxlan"];
 
 /// The first two bytes of the /16 networks that a new cluster tries, in order. They avoid 100.64.0.0/10 (Tailscale), Docker's
 /// first pools, the defaults of Kubernetes distributions and home routers. The later ones serve where a provider routes all
@@ -44,12 +33,18 @@ pub(crate) enum Purpose {
 
 /// Facts about the machine.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Machine {
     pub kernel: String,
-    /// The text of `/etc/os-release`.
-    pub os_release: String,
+    pub missing_modules: Vec<&'static str>,
+    /// Whether anything names a mirror of Debian.
+    pub has_mirror: bool,
+    /// Whether its only default route is for IPv6.
+    pub is_ipv6_only: bool,
+    /// Whether the address that it advertises is of IPv6.
+    pub has_ipv6_address: bool,
     pub memory_bytes: Option<u64>,
-    /// Entries of [`PROGRAMS`].
+    /// Programs that make and copy stack layers, each with its package.
     pub missing_programs: Vec<(&'static str, &'static str)>,
     pub missing_controllers: Vec<&'static str>,
     pub has_user_namespaces: bool,
@@ -83,7 +78,18 @@ pub(super) fn check(machine: &Machine, purpose: Purpose) -> Vec<Finding> {
     let mut error = |problem: String, fix: &str| found.push(finding(Severity::Error, problem, fix));
     if version(&machine.kernel).is_some_and(|kernel| kernel < KERNEL_MIN) {
         let problem = format!("Linux {} is older than {}.{}", machine.kernel, KERNEL_MIN.0, KERNEL_MIN.1);
-        error(problem, "install a newer kernel and reboot; Debian 12 and 13 have one");
+        error(
+            problem,
+            "install a newer kernel and reboot; on Ubuntu 22.04 that is the package linux-generic-hwe-22.04",
+        );
+    }
+    // A single host has no use for VXLAN.
+    let modules = Vec::from_iter(
+        machine.missing_modules.iter().copied().filter(|name| *name != "vxlan" || purpose == Purpose::Join),
+    );
+    if !modules.is_empty() {
+        let fix = "install the distribution's full kernel, or on Ubuntu the package linux-modules-extra of this one";
+        error(format!("kernel modules are missing: {}", modules.join(", ")), fix);
     }
     if let Some(bytes) = machine.memory_bytes.filter(|bytes| *bytes < MEMORY_BYTES_MIN) {
         error(
@@ -123,50 +129,45 @@ pub(super) fn check(machine: &Machine, purpose: Purpose) -> Vec<Finding> {
         ));
     }
     let layers = if purpose == Purpose::Init { Severity::Error } else { Severity::Warning };
-    let distribution = distribution(&machine.os_release, layers);
-    let can_make_layers = distribution.as_ref().is_none_or(|(_, can)| *can);
-    found.extend(distribution.map(|(found, _)| found));
-    if can_make_layers && !machine.missing_programs.is_empty() {
+    if !machine.has_mirror {
+        let fix = "set DEBIAN_MIRROR to the URL of one, or install mmdebstrap, whose default is then used";
+        found.push(finding(layers, "this build knows no mirror of Debian, from which stack layers are made", fix));
+    }
+    if machine.is_ipv6_only {
+        let problem = "this machine reaches the internet only by IPv6, and jobs have only IPv4, so builds cannot download anything";
+        let fix = "give it an IPv4 default route (an address, a NAT gateway or clatd), or set HTTPS_PROXY to a proxy on a private IPv4 network";
+        found.push(finding(Severity::Warning, problem, fix));
+    }
+    if machine.has_ipv6_address {
+        let problem = "jobs on different hosts reach each other only over IPv4, and --address is of IPv6";
+        found.push(finding(
+            Severity::Warning,
+            problem,
+            "use the address on a private IPv4 network that all hosts share",
+        ));
+    }
+    if !machine.missing_programs.is_empty() {
         let (programs, mut packages): (Vec<&str>, Vec<&str>) = machine.missing_programs.iter().copied().unzip();
         packages.sort_unstable();
         packages.dedup();
         let problem = format!("programs that make stack layers are missing: {}", programs.join(", "));
-        found.push(finding(layers, problem, format!("apt-get install {}", packages.join(" "))));
+        found.push(finding(layers, problem, format!("install the packages {}", packages.join(", "))));
     }
     found
 }
 
-/// The finding for an untested distribution, and whether stack layers can be made from its packages.
-fn distribution(os_release: &str, layers: Severity) -> Option<(Finding, bool)> {
-    let field = |name: &str| {
-        let value = os_release.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-        value.unwrap_or_default().trim().trim_matches(['"', '\''])
-    };
-    let name = Some(field("PRETTY_NAME")).filter(|name| !name.is_empty()).unwrap_or("this distribution");
-    let release = version(field("VERSION_ID"));
-    // The base layer needs the package usr-is-merged, which came with these releases. Debian's testing has no number.
-    let can_make_layers = match field("ID") {
-        "debian" if TESTED.contains(&field("VERSION_ID")) => return None,
-        "debian" => release.is_none_or(|release| release >= (12, 0)),
-        "ubuntu" => release.is_none_or(|release| release >= (24, 4)),
-        _ => field("ID_LIKE").split(' ').any(|like| like == "debian" || like == "ubuntu"),
-    };
-    let tested = format!("Debian {}", TESTED.join(" or "));
-    Some(if can_make_layers {
-        (finding(Severity::Warning, format!("{name} is untested"), format!("{tested} is")), true)
-    } else {
-        (
-            finding(
-                layers,
-                format!("stack layers cannot be made from the packages of {name}"),
-                format!("use {tested}"),
-            ),
-            false,
-        )
-    })
+/// The [`MODULES`] that are in neither `modules.builtin` nor `modules.dep`. Without those files, as in a container, nothing is known.
+pub(super) fn missing_modules(lists: &[String; 2]) -> Vec<&'static str> {
+    let is_missing = |name: &&str| lists.iter().all(|list| !list.is_empty() && !list.contains(&format!("/{name}.ko")));
+    MODULES.into_iter().filter(is_missing).collect()
 }
 
-/// The first two numbers of `6.1.0-18-amd64`, `22.04` or `12`.
+/// Whether `/proc/net/ipv6_route` has a default route. The kernel's own, which rejects everything, is on the loopback interface.
+pub(super) fn has_ipv6_default_route(routes: &str) -> bool {
+    routes.lines().any(|line| line.split_whitespace().nth(1) == Some("00") && !line.trim_end().ends_with(" lo"))
+}
+
+/// The first two numbers of `6.1.0-18-amd64`.
 fn version(text: &str) -> Option<(u32, u32)> {
     let mut numbers = text.split(|c: char| !c.is_ascii_digit()).map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next().and_then(Result::ok).unwrap_or(0)))

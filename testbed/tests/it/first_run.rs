@@ -35,10 +35,8 @@ fn cluster_init_and_join_check_the_machine_before_they_create_anything() {
         assert!(!machine.path("host.json").exists() && !machine.path("data").exists(), "{script}");
     };
     let unfit = "fake() { printf \"$2\" >fake$3; mount --bind fake$3 $1; }
-        fake /proc/meminfo 'MemTotal: 480000 kB\\n' 1; fake /proc/sys/kernel/osrelease '5.15.0-91-generic\\n' 2
-        fake /etc/os-release 'PRETTY_NAME=\"Ubuntu 22.04.5 LTS\"\\nID=ubuntu\\nVERSION_ID=\"22.04\"\\n' 3";
-    let named =
-        ["(machine_unfit)", "468 MiB of memory", "older than 5.19", "Ubuntu 22.04.5 LTS", "use Debian 12 or 13"];
+        fake /proc/meminfo 'MemTotal: 480000 kB\\n' 1; fake /proc/sys/kernel/osrelease '5.15.0-91-generic\\n' 2";
+    let named = ["(machine_unfit)", "468 MiB of memory", "older than 5.19", "linux-generic-hwe-22.04"];
     refused(&format!("{unfit}; slipway init $PLACES"), &named);
 
     let dns = machine.hold(&[

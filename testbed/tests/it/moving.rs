@@ -52,6 +52,13 @@ fn shared_exported_app_comes_back_with_all_that_it_was() {
     assert_eq!(app.push().code, 0);
     assert_eq!(cluster.get("mover").unwrap().body, "pushed\n");
 
+    let from_elsewhere = r#"mkdir "$0.d"; cd "$0.d"; tar -xf "$0"; first=$(tar -tf "$0" | head -n 1)
+        jq '.artifacts[].meta.architecture = "riscv64"' $first >new; mv new $first; tar -cf "$0.other" $(tar -tf "$0")"#;
+    let _ = shell::sh("sh", &["-ec", from_elsewhere, without.to_str().unwrap()]).ok();
+    let out = cluster.slipway(&["import", "-f", &format!("{}.other", without.display()), "--name", "foreign"]);
+    assert!(out.code == 0 && out.stderr.contains("the build of foreign is for riscv64"), "{out}");
+    let _ = cluster.slipway(&["delete", "--app", "foreign", "--yes", "--purge"]).ok();
+
     // Beside the first, under another name, with a value that the file does not have.
     let file = without.to_str().unwrap();
     let out = cluster.slipway(&["import", "-f", file, "--name", "silent"]);

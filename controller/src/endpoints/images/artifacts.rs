@@ -74,7 +74,7 @@ pub(crate) fn create_for(
         kind: new.kind,
         layers: new.layers.clone(),
         size: new.size,
-        meta: new.meta.clone(),
+        meta: types::artifact::made_here(new.meta.clone()),
         image: new.image.clone(),
         apps,
         created_at: Some(now_text()),

@@ -9,6 +9,7 @@ const POLICY: Policy = Policy {
     ssh_port: 2222,
     subnet: Subnet { address: Ipv4Addr::new(10, 213, 0, 0), prefix: 24 },
     has_external_store: false,
+    architecture: "amd64",
     needs_wireguard: false,
 };
 
@@ -28,6 +29,7 @@ fn request(token: &Token, host: &str) -> JoinRequest {
         opens_seals: true,
         routes: Vec::new(),
         wireguard: Some(false),
+        architecture: None,
     }
 }
 
@@ -73,6 +75,10 @@ fn settings_must_match_and_are_revealed_only_with_a_valid_token() {
     for (request, expected) in [
         (JoinRequest { http_port: 8080, ..good.clone() }, "--http-port 80, not 8080"),
         (JoinRequest { ssh_port: 22, ..good.clone() }, "--ssh-port 2222, not 22"),
+        (
+            JoinRequest { architecture: Some("arm64".to_owned()), ..good.clone() },
+            "are amd64, and this machine is arm64",
+        ),
         (JoinRequest { opens_seals: false, ..good }, "older version"),
     ] {
         let error = POLICY.authorize(&request, &token, Some(row(&token, 1)), 0).unwrap_err();

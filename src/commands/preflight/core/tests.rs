@@ -3,7 +3,10 @@ use super::*;
 fn stock() -> Machine {
     Machine {
         kernel: "6.12.48+deb13-cloud-amd64".to_owned(),
-        os_release: "PRETTY_NAME=\"Debian GNU/Linux 13 (trixie)\"\nVERSION_ID=\"13\"\nID=debian\n".to_owned(),
+        missing_modules: Vec::new(),
+        has_mirror: true,
+        is_ipv6_only: false,
+        has_ipv6_address: false,
         memory_bytes: Some(850 << 20),
         missing_programs: Vec::new(),
         missing_controllers: Vec::new(),
@@ -32,12 +35,16 @@ fn each_problem_is_named_with_its_fix() {
         ),
         (Machine { memory_bytes: Some(460 << 20), ..stock() }, "it has 460 MiB of memory"),
         (Machine { missing_controllers: vec!["memory"], ..stock() }, "cgroup controllers are missing: memory"),
+        (Machine { missing_modules: vec!["veth", "vxlan"], ..stock() }, "kernel modules are missing: veth; "),
         (Machine { has_user_namespaces: false, ..stock() }, "user namespaces are disabled; sysctl"),
         (Machine { is_dns_port_taken: true, ..stock() }, "another DNS server has port 53"),
         (Machine { is_data_on_overlay: true, ..stock() }, "/var/lib/slipway is on overlayfs"),
         (
-            Machine { missing_programs: vec![PROGRAMS[1], PROGRAMS[2], PROGRAMS[4]], ..stock() },
-            "programs that make stack layers are missing: flock, mmdebstrap, setpriv; apt-get install mmdebstrap util-linux\n",
+            Machine {
+                missing_programs: vec![("setpriv", "util-linux"), ("tar", "tar"), ("unshare", "util-linux")],
+                ..stock()
+            },
+            "programs that make stack layers are missing: setpriv, tar, unshare; install the packages tar, util-linux\n",
         ),
     ];
     for (machine, expected) in cases {
@@ -47,17 +54,20 @@ fn each_problem_is_named_with_its_fix() {
 }
 
 #[test]
-fn distribution_that_cannot_make_layers_may_join_but_not_found_a_cluster() {
-    let severities = |os_release: &str| {
-        let machine = Machine { os_release: os_release.to_owned(), ..stock() };
-        [Purpose::Init, Purpose::Join].map(|purpose| check(&machine, purpose)[0].severity)
-    };
-    for unfit in ["ID=ubuntu\nVERSION_ID=\"22.04\"", "ID=debian\nVERSION_ID='11'", "ID=fedora\nVERSION_ID=43", ""] {
-        assert_eq!(severities(unfit), [Severity::Error, Severity::Warning], "{unfit}");
-    }
-    for untested in ["ID=ubuntu\nVERSION_ID=\"24.04\"", "ID=debian", "ID=linuxmint\nID_LIKE=\"ubuntu debian\""] {
-        assert_eq!(severities(untested), [Severity::Warning; 2], "{untested}");
-    }
+fn machine_that_cannot_make_layers_may_join_but_not_found_a_cluster() {
+    let severities =
+        |machine: Machine| [Purpose::Init, Purpose::Join].map(|purpose| check(&machine, purpose)[0].severity);
+    assert_eq!(severities(Machine { has_mirror: false, ..stock() }), [Severity::Error, Severity::Warning]);
+    assert_eq!(severities(Machine { is_ipv6_only: true, ..stock() }), [Severity::Warning; 2]);
+    assert_eq!(severities(Machine { has_ipv6_address: true, ..stock() }), [Severity::Warning; 2]);
+}
+
+#[test]
+fn modules_are_missing_only_if_both_lists_lack_them() {
+    let builtin = "kernel/net/bridge/bridge.ko\nkernel/fs/overlayfs/overlay.ko\n".to_owned();
+    let loadable = "kernel/net/nf_tables.ko.zst:\nkernel/net/nft_masq.ko.zst: x\nkernel/veth.ko.xz:\n".to_owned();
+    assert_eq!(missing_modules(&[builtin, loadable.clone()]), ["vxlan"]);
+    assert!(missing_modules(&[String::new(), loadable]).is_empty());
 }
 
 fn routes(all: &[(&str, &str)]) -> Vec<HostRoute> {

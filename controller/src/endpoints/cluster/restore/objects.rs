@@ -389,14 +389,11 @@ impl Target<'_> {
                 return whole(change);
             }
             let artifacts = controller.artifacts(&release)?;
-            whole(records::formations::put(
-                &self.controller.store,
-                change,
-                &app,
-                &release,
-                &artifacts,
-                &formation.processes,
-            )?)
+            let warning =
+                artifacts.iter().find_map(|one| one.rebuild_warning(app.name.as_str(), types::artifact::ARCHITECTURE));
+            let change =
+                records::formations::put(&controller.store, change, &app, &release, &artifacts, &formation.processes)?;
+            Ok((change, Restored { warning }))
         })
     }
 
