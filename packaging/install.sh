@@ -1,5 +1,5 @@
 #!/bin/sh
-# Install Slipway from a release, after checking the file against the release's SHA256SUMS.
+# Install Slipway from a release, after checking the file against the release's signed SHA256SUMS.
 #
 # Only functions are defined until the last lines, so a copy that was cut short in a pipe runs nothing.
 
@@ -14,6 +14,8 @@ through apt; elsewhere the tarball is unpacked.
   --tarball           Use the tarball even where there is dpkg
   --prefix DIR        Unpack the tarball below DIR (default /usr/local); implies --tarball
   --sha256 DIGEST     Check one file against DIGEST instead of SHA256SUMS
+  --key FILE          Also trust releases that are signed by the public SSH keys in FILE
+  --allow-unsigned    Install a release without checking its signature
   --allow-downgrade   Let apt replace a newer package
 USAGE
 }
@@ -28,7 +30,7 @@ die() {
 have() { command -v "$1" >/dev/null 2>&1; }
 
 parse_arguments() {
-  source='' kind='' prefix=/usr/local digest='' downgrade=''
+  source='' kind='' prefix=/usr/local digest='' downgrade='' key='' unsigned=''
   while [ $# -gt 0 ]; do
     case $1 in
       --tarball) kind=tarball ;;
@@ -37,6 +39,12 @@ parse_arguments() {
         if [ "$1" = --prefix ]; then prefix=$2 kind=tarball; else digest=$(printf %s "$2" | tr A-F a-f); fi
         shift
         ;;
+      --key)
+        [ -f "${2:-}" ] || die "--key needs a file of public SSH keys"
+        key=$2
+        shift
+        ;;
+      --allow-unsigned) unsigned=yes ;;
       --allow-downgrade) downgrade=yes ;;
       -h | --help)
         usage
@@ -89,6 +97,50 @@ fetch() {
   esac
 }
 
+# The keys that this release trusts. `cargo xtask dist` fills them in.
+trusted_keys() {
+  pinned=''
+  printf '%s\n' "$pinned" | cat - ${key:+"$key"} | tr -d '\r' | sed -n -E 's/^(slipway )?((ssh|ecdsa|sk)-)/slipway \2/p'
+}
+
+# The rules are those of src/commands/upgrade/signature.rs.
+check_signature() {
+  trusted_keys >"$work/signers"
+  if [ -n "$unsigned" ]; then
+    doubt='was not checked for a signature'
+  elif ! (fetch SHA256SUMS.sig) 2>/dev/null; then
+    doubt='has no signature'
+    if grep -q ' release-keys$' "$work/SHA256SUMS"; then refuse_release; fi
+  elif [ ! -s "$work/signers" ]; then
+    doubt='has a signature, but this script knows no key to check it with'
+  else
+    have ssh-keygen || die "checking the signature needs ssh-keygen, from the package openssh-client"
+    # There are several signatures while a key is being replaced.
+    (cd "$work" && awk '/BEGIN SSH SIGNATURE/ { n++ } n >= 1 && n <= 8 { print >("signature." n) }' SHA256SUMS.sig)
+    for signature in "$work"/signature.*; do
+      if ssh-keygen -Y verify -f "$work/signers" -s "$signature" -I slipway -n slipway-release <"$work/SHA256SUMS" >/dev/null 2>&1; then
+        say "SHA256SUMS is signed by a trusted key"
+        return 0
+      fi
+    done
+    doubt='is not signed by a trusted key, or was changed after it was signed'
+    refuse_release
+  fi
+  case $unsigned:$release in :*://*) refuse_release ;; esac
+  say "warning: $source $doubt"
+}
+
+refuse_release() {
+  die "$release/SHA256SUMS $doubt. Nothing was installed; for a release of your own, add --key FILE or --allow-unsigned."
+}
+
+# The names on standard input, oldest version first. A tilde sorts a pre-release before its release.
+by_version() {
+  awk '{ version = $0; sub(/-linux-.*/, "", version)
+    if (match(version, /-[A-Za-z]/)) version = substr(version, 1, RSTART - 1) "~" substr(version, RSTART + 1)
+    print version, $0 }' | sort -V -k 1,1 | cut -d ' ' -f 2
+}
+
 # Sets release, file and kind, and the digest that the file must have.
 choose_file() {
   source=${source#file://}
@@ -112,12 +164,13 @@ choose_file() {
       if [ -z "$kind" ] && have dpkg && have apt-get; then kind=deb; fi
       pattern="slipway-[0-9][0-9A-Za-z.+~-]*-linux-${arch}\\.tar\\.gz"
       if [ "$kind" = deb ]; then pattern="slipway_[0-9][0-9A-Za-z.+~-]*_${arch}\\.deb"; fi
-      file=$(sed -n "s/^[0-9a-f]\\{64\\} [ *]\\($pattern\\)\$/\\1/p" "$work/SHA256SUMS" | sort -V | tail -n 1)
+      file=$(sed -n "s/^[0-9a-f]\\{64\\} [ *]\\($pattern\\)\$/\\1/p" "$work/SHA256SUMS" | by_version | tail -n 1)
       [ -n "$file" ] || die "$release/SHA256SUMS lists no ${kind:-tarball} for $arch"
       ;;
   esac
   digest=$(FILE=$file awk 'substr($0, 67) == ENVIRON["FILE"] { print $1; exit }' "$work/SHA256SUMS")
   [ -n "$digest" ] || die "$release/SHA256SUMS does not list $file"
+  check_signature
 }
 
 verify() {
@@ -160,8 +213,8 @@ install_tarball() {
   say "installed $version as $prefix/bin/slipway"
   if [ -f /etc/slipway/host.json ]; then
     say "to run the host with this version: $prefix/bin/slipway host restart"
-  elif ! have mmdebstrap; then
-    say "the CLI is ready to use; a host also needs Debian with the package mmdebstrap"
+  else
+    say "next, for a host: slipway init --start"
   fi
 }
 

@@ -42,7 +42,7 @@ need_kernel() {
   local have
   have=$(uname -r)
   [ "$(printf '5.19\n%s\n' "$have" | sort -V | head -n 1)" = 5.19 ] \
-    || die "this needs Linux 5.19 or later, and this is $have" "the stock kernels of Debian 12 and 13 are new enough"
+    || die "this needs Linux 5.19 or later, and this is $have" "on Ubuntu 22.04, install the package linux-generic-hwe-22.04 and reboot"
 }
 need_root() { [ "$(id -u)" = 0 ] || die "this needs root" "try: sudo $0 $*"; }
 
@@ -53,7 +53,7 @@ install_packages() {
     dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q 'ok installed' || missing+=("$package")
   done
   [ ${#missing[@]} = 0 ] && return 0
-  command -v apt-get >/dev/null || { echo "apt-get is not here: this needs Debian 12 or 13"; return 1; }
+  command -v apt-get >/dev/null || { echo "apt-get is not here: this needs Debian or Ubuntu"; return 1; }
   export DEBIAN_FRONTEND=noninteractive
   echo "installing ${missing[*]}"
   apt-get update -q

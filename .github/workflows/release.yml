@@ -28,9 +28,10 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
-      - run: apt-get update && apt-get install --yes --no-install-recommends lintian
-      - run: cargo xtask dist
+      - run: apt-get update && apt-get install --yes --no-install-recommends lintian mmdebstrap
+      - run: printenv RELEASE_KEYS >/tmp/trusted && cargo xtask dist --trust /tmp/trusted
         env:
+          RELEASE_KEYS: ${{ vars.RELEASE_KEYS }}
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}
           DEBEMAIL: ${{ vars.DEBEMAIL }}
       - run: lintian --allow-root --fail-on error,warning target/dist/*.deb
@@ -82,11 +83,24 @@ jobs:
           pattern: release-*
           merge-multiple: true
           path: dist
-      - name: Write one SHA256SUMS for all files
-        working-directory: dist
+      - run: rustup toolchain install 1.95 --profile minimal && cargo +1.95 build --locked --package xtask
+      - name: Write and sign one SHA256SUMS and one apt repository for all files
         run: |
-          cp ../packaging/install.sh .
-          sha256sum install.sh slipway* >SHA256SUMS
+          umask 077
+          cd "$RUNNER_TEMP"
+          printenv RELEASE_KEYS >trusted
+          printenv RELEASE_SIGNING_KEY >new
+          flags=(--trust "$PWD/trusted" --sign "$PWD/new")
+          if [ -n "$OLD_RELEASE_SIGNING_KEY" ]; then printenv OLD_RELEASE_SIGNING_KEY >old && flags+=(--sign "$PWD/old"); fi
+          printenv APT_SIGNING_KEY | gpg --batch --import
+          for id in $(gpg --list-secret-keys --with-colons | awk -F : '$1 == "sec" { print $5 }'); do flags+=(--apt-key "$id"); done
+          cd "$GITHUB_WORKSPACE"
+          cargo +1.95 xtask dist --collect dist "${flags[@]}"
+        env:
+          RELEASE_KEYS: ${{ vars.RELEASE_KEYS }}
+          RELEASE_SIGNING_KEY: ${{ secrets.RELEASE_SIGNING_KEY }}
+          OLD_RELEASE_SIGNING_KEY: ${{ secrets.OLD_RELEASE_SIGNING_KEY }}
+          APT_SIGNING_KEY: ${{ secrets.APT_SIGNING_KEY }}
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes dist/*
         env:
           GH_TOKEN: ${{ github.token }}

@@ -19,11 +19,12 @@ mod plan;
 mod release;
 mod resume;
 mod rollout;
+mod signature;
 mod source;
 
 use cluster::Cluster;
 use plan::Seen;
-use source::Source;
+use source::{Source, Trust};
 
 /// The time for which the store stays readable for earlier versions: for a downgrade by hand, and until this command's record of an
 /// unfinished upgrade does the same.
@@ -36,9 +37,15 @@ pub(crate) struct Options {
     /// Path or URL of a package, a tarball, a binary, or the directory of a release [default: continue an unfinished upgrade, or
     /// restart the system apps that run an earlier binary]
     source: Option<String>,
-    /// Expected SHA-256 of the file, instead of its line in SHA256SUMS
+    /// Expected SHA-256 of the file, instead of its signed line in SHA256SUMS
     #[arg(long, value_name = "DIGEST", requires = "source")]
     sha256: Option<String>,
+    /// Also trust releases that are signed by the public SSH keys in this file
+    #[arg(long, value_name = "FILE", requires = "source", conflicts_with_all = ["sha256", "allow_unsigned"])]
+    key: Option<std::path::PathBuf>,
+    /// Install a release without checking its signature
+    #[arg(long, requires = "source")]
+    allow_unsigned: bool,
     /// Verify the file on every host and show the changes, without installing
     // clap waives `requires` beside an option that conflicts with the required one.
     #[arg(long, requires = "source", conflicts_with_all = ["rollback", "prepare_downgrade"])]
@@ -167,7 +174,12 @@ fn stage(
     latest: Option<&Upgrade>,
 ) -> Result<Vec<HostChange>> {
     term::step("Verifying the new build");
-    let mut source = Source::open(source, options.sha256.as_deref(), &cluster.download_dir())?;
+    let trust = match &options.sha256 {
+        Some(digest) => Trust::Digest(digest),
+        None if options.allow_unsigned => Trust::Anyone,
+        None => Trust::keys(options.key.as_deref())?,
+    };
+    let mut source = Source::open(source, &trust, &cluster.download_dir())?;
     let mut changes = Vec::new();
     for (host, state) in states {
         let (file, digest) = source.file_for(&state.architecture, state.is_packaged)?;

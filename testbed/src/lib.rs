@@ -35,6 +35,7 @@ pub mod minio;
 pub mod model;
 pub mod net;
 pub mod persistent;
+pub mod release;
 pub mod scenario;
 pub mod server;
 pub mod shared;

@@ -1,6 +1,6 @@
 //! Servers as users have them: booted by systemd, with Slipway installed from its package, and used from a laptop.
 //!
-//! A [`Container`] boots in seconds and runs in CI. A [`Vm`] is a stock Debian 13 with its own kernel. [`journey`] does the same
+//! A [`Container`] boots in seconds and runs in CI. A [`Vm`] has its own kernel, and one of several [`System`]s. [`journey`] does the same
 //! things to both.
 
 use std::io::Write as _;
@@ -18,6 +18,23 @@ pub use container::{Container, Init};
 pub use laptop::{Laptop, SERVER_V4};
 pub use vm::Vm;
 
+/// The operating system of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum System {
+    /// A stock Debian.
+    Debian,
+    /// Debian 13 with the differences of Ubuntu 24.04, which `image.sh` lists.
+    Ubuntu,
+    /// One without apt, dpkg, mmdebstrap or Debian's keys, which installs the tarball.
+    Bare,
+}
+
+impl System {
+    /// All of them, with their names in commands and directories.
+    pub const ALL: [(&str, System); 3] =
+        [("debian", System::Debian), ("ubuntu", System::Ubuntu), ("bare", System::Bare)];
+}
+
 /// A machine that a test controls as its owner would.
 pub trait Server {
     /// Run a shell script as root; it ends at the first command that fails.
@@ -30,7 +47,7 @@ pub trait Server {
     fn reset(&mut self);
 }
 
-/// Put two revisions of the package of `binary` and the provisioning script into `dir`, which a server sees as `/srv`.
+/// Put two signed releases of `binary` and the provisioning script into `dir`, which a server sees as `/srv`.
 ///
 /// # Panics
 /// If the package cannot be made.
@@ -43,9 +60,7 @@ pub fn stage_releases(binary: &Path, dir: &Path) {
         std::fs::File::options().append(true).open(&small).unwrap().write_all(revision.as_bytes()).unwrap();
         let out = dir.join(format!("release-{revision}"));
         let _ = std::fs::remove_dir_all(&out);
-        let mut dist = crate::shell::xtask();
-        dist.args(["dist", "--revision", revision, "--binary"]).arg(&small).arg("--out").arg(out);
-        let _ = crate::shell::run(dist.current_dir(crate::shell::root())).ok();
+        crate::release::publish(&small, revision, &crate::release::key(dir), &out);
     }
     std::fs::remove_file(small).unwrap();
     let _ = std::fs::copy(crate::shell::root().join("vagrant/provision.sh"), dir.join("provision.sh")).unwrap();

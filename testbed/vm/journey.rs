@@ -1,19 +1,21 @@
-//! `cargo xtask vm journey [--app DIR]`: the journey of [`testbed::server::journey`] on a stock Debian 13 in QEMU.
+//! `cargo xtask vm journey [debian|ubuntu|bare] [--app DIR]`: the journey of [`testbed::server::journey`] in QEMU.
 #![forbid(unsafe_code)]
 
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use testbed::server::journey::{self, Options};
-use testbed::server::{Laptop, Vm};
+use testbed::server::{Laptop, System, Vm};
 use testbed::shell;
 
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let app = match &args[..] {
+    let named = System::ALL.into_iter().find(|(name, _)| args.first().is_some_and(|first| first == name));
+    let (name, system) = named.unwrap_or(System::ALL[0]);
+    let app = match &args[usize::from(named.is_some())..] {
         [] => None,
         [flag, dir] if flag == "--app" => Some(PathBuf::from(dir).canonicalize()?),
-        _ => bail!("the journey takes --app DIR or nothing"),
+        _ => bail!("the journey takes debian, ubuntu or bare, and --app DIR"),
     };
     for (program, package) in
         [("qemu-system-x86_64", "qemu-system-x86"), ("mmdebstrap", "mmdebstrap"), ("mkfs.ext4", "e2fsprogs")]
@@ -24,9 +26,9 @@ fn main() -> Result<()> {
     }
     let began = os::clock::now();
     let laptop = Laptop::default();
-    let mut vm = Vm::boot(&shell::root().join("target/vm/journey"), &shell::binary(), &laptop);
+    let mut vm = Vm::boot(&shell::root().join("target/vm/journey").join(name), system, &shell::binary(), &laptop);
     testbed::say(&format!("{:>4} s  image and boot", os::clock::now().since(began).as_secs()));
-    journey::run(&mut vm, &laptop, Options { data_dir: "/var/lib/slipway", app: app.as_deref() });
+    journey::run(&mut vm, &laptop, Options { system, data_dir: "/var/lib/slipway", app: app.as_deref() });
     testbed::say(&format!("the journey passed in {} s", os::clock::now().since(began).as_secs()));
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! `cargo xtask dist`: the files of a release. They are a Debian package, a tarball, the client's archive, `install.sh` and `SHA256SUMS`.
+//! `cargo xtask dist`: the files of a release. They are a Debian package, a tarball, the client's archive, a list of components, and
+//! those of `index`. Two runs on one commit with the same tools give the same bytes, except for the time in apt's signature.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,22 +7,24 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
+mod archive;
 mod binary;
 mod client;
 mod deb;
+mod index;
 mod notices;
 #[cfg(test)]
 mod tests;
 
 use binary::Binary;
 
-const USAGE: &str =
-    "dist takes --binary PATH, --target TRIPLE, --out DIR and --revision N; or --client TRIPLE and --out DIR";
+const USAGE: &str = "dist takes --binary PATH, --target TRIPLE, --out DIR, --revision N and --debian-mirror URL; or --client TRIPLE and \
+    --out DIR; or --collect DIR. To sign, add --sign KEY, --trust FILE and --apt-key ID";
 
 /// Settings of one run. The default builds the release binary for this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
-    /// A binary to package byte for byte, with quick compression, instead of building one.
+    /// A binary to package, with quick compression, instead of building one. It stays unchanged unless there are keys or a mirror.
     pub binary: Option<PathBuf>,
     /// The Rust target; by default this machine's, or that of `binary`.
     pub target: Option<String>,
@@ -31,11 +34,32 @@ pub(crate) struct Options {
     pub revision: u32,
     /// Build only the client, for this Rust target.
     pub client: Option<String>,
+    /// Build nothing, and index the files that other runs have put into this directory.
+    pub collect: Option<PathBuf>,
+    /// The SSH keys that sign the checksums.
+    pub sign: Vec<PathBuf>,
+    /// The public keys that the release accepts for the next one. Default: those of `sign`.
+    pub trust: Option<PathBuf>,
+    /// The keys in GnuPG that sign the apt repository.
+    pub apt_keys: Vec<String>,
+    /// The mirror for hosts that name none. Default: mmdebstrap's.
+    pub debian_mirror: Option<String>,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { binary: None, target: None, out: workspace().join("target/dist"), revision: 1, client: None }
+        Options {
+            binary: None,
+            target: None,
+            out: workspace().join("target/dist"),
+            revision: 1,
+            client: None,
+            collect: None,
+            sign: Vec::new(),
+            trust: None,
+            apt_keys: Vec::new(),
+            debian_mirror: None,
+        }
     }
 }
 
@@ -55,6 +79,9 @@ pub(crate) fn run(args: &[String], caller: &Path) -> Result<()> {
         eprintln!("{}", client::build(target, &options.out)?.display());
         return Ok(());
     }
+    if let Some(dir) = &options.collect {
+        return index::write_all(dir, &options);
+    }
     let release = build(&options)?;
     for file in [release.deb, release.tarball, release.installer, release.checksums] {
         eprintln!("{}", file.display());
@@ -71,6 +98,12 @@ fn parse(args: &[String], caller: &Path) -> Result<Options> {
             "--target" => options.target = Some(value.clone()),
             "--client" => options.client = Some(client::platform(value).map(|_| value.clone())?),
             "--out" => options.out = caller.join(value),
+            "--collect" => options.collect = Some(caller.join(value)),
+            "--sign" => options.sign.push(caller.join(value)),
+            "--trust" => options.trust = Some(caller.join(value)),
+            "--apt-key" => options.apt_keys.push(value.clone()),
+            "--debian-mirror" if value.contains("://") => options.debian_mirror = Some(value.clone()),
+            "--debian-mirror" => bail!("--debian-mirror takes a URL, not {value:?}"),
             "--revision" => {
                 let revision = value.parse().ok().filter(|revision| *revision > 0);
                 options.revision = revision.with_context(|| format!("--revision takes 1 or more, not {value:?}"))?;
@@ -78,7 +111,11 @@ fn parse(args: &[String], caller: &Path) -> Result<Options> {
             _ => bail!("{USAGE}, not {flag}"),
         }
     }
-    if options.client.is_some() && (options.binary.is_some() || options.target.is_some()) {
+    let builds = options.binary.is_some() || options.target.is_some() || options.debian_mirror.is_some();
+    let signs = options.trust.is_some() || options.sign.len() + options.apt_keys.len() > 0;
+    if (options.client.is_some() && (builds || signs || options.collect.is_some()))
+        || (options.collect.is_some() && builds)
+    {
         bail!("{USAGE}");
     }
     Ok(options)
@@ -89,15 +126,17 @@ pub(crate) fn build(options: &Options) -> Result<Release> {
     let target = options.target.as_deref();
     let architecture = target.map(binary::Architecture::of_target).transpose()?;
     output(Command::new("dpkg-deb").arg("--version")).context("the package dpkg is needed")?;
+    let stamp = stamp(options)?;
+    let paths = neutral_paths();
     let path = match &options.binary {
         Some(path) => path.clone(),
         None => {
-            let mut args = vec!["--release", "--locked", "--package", "slipway"];
+            let mut args = vec!["--release", "--locked", "--package", "slipway", "--config", &paths];
             args.extend(target.into_iter().flat_map(|target| ["--target", target]));
             crate::ci::build_binary(&args)?.into()
         }
     };
-    let binary = Binary::open(&path)?;
+    let binary = Binary { stamp, ..Binary::open(&path)? };
     if let Some(wanted) = architecture.filter(|wanted| *wanted != binary.architecture) {
         bail!("{} is for {}, and --target for {}", path.display(), binary.architecture.debian, wanted.debian);
     }
@@ -107,11 +146,50 @@ pub(crate) fn build(options: &Options) -> Result<Release> {
     package(&binary, options)
 }
 
+/// The text that is appended to the binary, as `host_api::stamp` reads it.
+fn stamp(options: &Options) -> Result<String> {
+    let keys = index::trusted_keys(options)?;
+    let mirror = match &options.debian_mirror {
+        None if options.binary.is_none() || !keys.is_empty() => Some(default_mirror()?),
+        given => given.clone(),
+    };
+    if keys.is_empty() && mirror.is_none() {
+        return Ok(String::new());
+    }
+    Ok(format!("\n{}\nslipway-stamp\n", serde_json::json!({ "release_keys": keys, "debian_mirror": mirror })))
+}
+
+/// The mirror that mmdebstrap chooses when it is given none. The hook stops it before it fetches anything.
+fn default_mirror() -> Result<String> {
+    let mut command = Command::new("mmdebstrap");
+    command.args(["--mode=chrootless", "--skip=check/chrootless", "--variant=extract", "--format=null"]);
+    command.args([r#"--setup-hook=cat "$1/etc/apt/sources.list" >&2; false"#, "trixie"]);
+    let said = command.stdin(Stdio::null()).output().map(|output| output.stderr).unwrap_or_default();
+    let said = String::from_utf8_lossy(&said);
+    let mirror = said
+        .lines()
+        .filter_map(|line| line.strip_prefix("deb "))
+        .flat_map(str::split_whitespace)
+        .find(|word| word.contains("://"));
+    mirror
+        .map(str::to_owned)
+        .context("hosts without apt need a Debian mirror: install mmdebstrap, or pass --debian-mirror URL")
+}
+
+/// A setting for cargo that keeps the builder's home directory out of the paths in panic messages.
+fn neutral_paths() -> String {
+    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
+    let home = home.unwrap_or_else(|| std::env::home_dir().unwrap_or_default().join(".cargo"));
+    let flag = format!("--remap-path-prefix={}=/cargo", home.display());
+    format!("target.'cfg(all())'.rustflags = [{}]", serde_json::json!(flag))
+}
+
 fn package(binary: &Binary, options: &Options) -> Result<Release> {
     fs::create_dir_all(&options.out).with_context(|| format!("create {}", options.out.display()))?;
     let out = options.out.canonicalize()?;
     let stage = Stage::new(&out)?;
-    let notices = notices::text("slipway", binary.architecture.target)?;
+    let crates = notices::linked_crates("slipway", binary.architecture.target)?;
+    let notices = notices::text(&crates)?;
     let deb = deb::build(binary, options, &notices, &stage.0)?;
     let tarball = tarball(binary, options, &notices, &stage.0)?;
     // A file gets its name in the output directory only when it is whole.
@@ -126,8 +204,9 @@ fn package(binary: &Binary, options: &Options) -> Result<Release> {
         installer: out.join("install.sh"),
         checksums: out.join("SHA256SUMS"),
     };
-    write(&release.installer, source("packaging/install.sh")?, 0o755)?;
-    write(&release.checksums, checksums(&out)?, 0o644)?;
+    let components = format!("slipway-{}-linux-{}.cdx.json", binary.version, binary.architecture.debian);
+    write(&out.join(components), notices::components(&binary.version, &crates), 0o644)?;
+    index::write_all(&out, options)?;
     Ok(release)
 }
 
@@ -137,22 +216,8 @@ fn tarball(binary: &Binary, options: &Options, notices: &str, stage: &Path) -> R
     binary.install(&tree, "zsh/site-functions", "fish/vendor_completions.d")?;
     write(&tree.join("share/doc/slipway/LICENSE"), source("LICENSE")?, 0o644)?;
     write(&tree.join("share/doc/slipway/third-party-notices"), notices, 0o644)?;
-    let file = stage.join(format!("{name}.tar.gz"));
-    let gzip = if options.binary.is_some() { "gzip -n -1" } else { "gzip -n -9" };
-    let mut tar = Command::new("tar");
-    tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u=rwX,go=rX"]);
-    tar.arg(format!("--mtime=@{}", source_date()?)).args(["--use-compress-program", gzip]);
-    output(tar.arg("--force-local").arg("--file").arg(&file).arg("--directory").arg(stage).arg(&name))?;
-    Ok(file)
-}
-
-/// The text of SHA256SUMS for all release files in a directory.
-fn checksums(dir: &Path) -> Result<String> {
-    let is_release = |name: &str| name.starts_with("slipway") && (name.ends_with(".deb") || name.ends_with(".tar.gz"));
-    let names = fs::read_dir(dir)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    let mut names: Vec<String> = names.filter(|name| is_release(name) || name == "install.sh").collect();
-    names.sort();
-    output(Command::new("sha256sum").args(names).current_dir(dir))
+    let level = if options.binary.is_some() { flate2::Compression::fast() } else { flate2::Compression::best() };
+    Ok(stage.join(archive::pack(stage, &name, level)?))
 }
 
 /// The time of all packaged files, in Unix seconds: `SOURCE_DATE_EPOCH`, else the last commit's, else now.

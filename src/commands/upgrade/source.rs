@@ -10,10 +10,34 @@ use cli::support::term;
 use types::{ApiError, Digest, Fault};
 
 use super::release::{self, Checksums};
+use super::signature::{self, KEYS, Origin, SIGNATURES};
 
 const CHECKSUMS: &str = "SHA256SUMS";
 const CHECKSUMS_BYTES_MAX: u64 = 1 << 20;
-const REDIRECTS_MAX: usize = 10;
+
+/// The reason to believe that a file is the right one.
+pub(super) enum Trust<'a> {
+    /// The operator has given its SHA-256.
+    Digest(&'a str),
+    /// One of these public keys has signed its checksum.
+    Keys(Vec<String>),
+    Anyone,
+}
+
+impl Trust<'_> {
+    /// The keys of this binary, and those in a file.
+    pub(super) fn keys(file: Option<&Path>) -> Result<Trust<'static>> {
+        let mut keys = api::stamp::Stamp::own().release_keys;
+        if let Some(file) = file {
+            let more = signature::keys_in(&cli::support::input::setting(file)?);
+            if more.is_empty() {
+                bail!(invalid(format!("{} has no public SSH key", file.display())));
+            }
+            keys.extend(more);
+        }
+        Ok(Trust::Keys(keys))
+    }
+}
 
 /// A release, or one file.
 pub(super) struct Source {
@@ -24,6 +48,8 @@ pub(super) struct Source {
     /// The name of the one file; `None` for a release.
     file: Option<String>,
     checksums: Checksums,
+    /// The bytes that the checksums were read from.
+    listing: Vec<u8>,
     downloads: PathBuf,
     verified: BTreeMap<String, (PathBuf, Digest)>,
 }
@@ -34,7 +60,46 @@ fn invalid(text: String) -> ApiError {
 
 impl Source {
     /// Downloads go into `downloads`, which is removed with this value.
-    pub(super) fn open(typed: &str, sha256: Option<&str>, downloads: &Path) -> Result<Source> {
+    pub(super) fn open(typed: &str, trust: &Trust<'_>, downloads: &Path) -> Result<Source> {
+        let source =
+            Source::find(typed, if let Trust::Digest(digest) = trust { Some(digest) } else { None }, downloads)?;
+        let is_listed = source.file.as_ref().is_none_or(|file| source.checksums.contains_key(file));
+        let doubt = match trust {
+            Trust::Digest(_) => None,
+            Trust::Keys(keys) if is_listed => source.check_signature(keys)?,
+            Trust::Keys(_) => Some("has no signature"),
+            Trust::Anyone => Some("was not checked for a signature"),
+        };
+        if let Some(doubt) = doubt {
+            term::note(&format!(
+                "warning: {} {doubt}, and will run as root on every host",
+                shown(typed.split('?').next().unwrap_or(typed))
+            ));
+        }
+        Ok(source)
+    }
+
+    /// Returns the reason for a warning, if there is one.
+    fn check_signature(&self, keys: &[String]) -> Result<Option<&'static str>> {
+        let signatures = self.read_small(SIGNATURES)?.map(|text| String::from_utf8_lossy(&text).into_owned());
+        let found = signature::check(&self.listing, signatures.as_deref(), keys, &self.downloads)?;
+        let origin = match self.checksums.contains_key(KEYS) {
+            _ if is_url(&self.location) => Origin::Download,
+            true => Origin::LocalRelease,
+            false => Origin::LocalBuild,
+        };
+        let doubt = signature::judge(found, origin).map_err(|why| {
+            let hint =
+                "get the release again from its publisher; for one of your own, add --key FILE or --allow-unsigned";
+            invalid(format!("{}/{CHECKSUMS} {why}", shown(&self.location))).hint(hint)
+        })?;
+        if doubt.is_none() {
+            term::note(&format!("{CHECKSUMS} is signed by a trusted key"));
+        }
+        Ok(doubt)
+    }
+
+    fn find(typed: &str, sha256: Option<&str>, downloads: &Path) -> Result<Source> {
         let typed = typed.strip_prefix("file://").unwrap_or(typed);
         let is_remote = is_url(typed);
         if !is_remote && typed.contains("://") {
@@ -52,6 +117,7 @@ impl Source {
             query: query.to_owned(),
             file: None,
             checksums: Checksums::new(),
+            listing: Vec::new(),
             downloads: downloads.to_owned(),
             verified: BTreeMap::new(),
         };
@@ -121,17 +187,20 @@ impl Source {
 
     /// Whether the location has checksums.
     fn read_checksums(&mut self) -> Result<bool> {
-        let Some(content) = self.read(CHECKSUMS, "")? else { return Ok(false) };
+        let Some(text) = self.read_small(CHECKSUMS)? else { return Ok(false) };
         let address = format!("{}/{CHECKSUMS}", shown(&self.location));
-        let mut text = Vec::new();
-        content.take(CHECKSUMS_BYTES_MAX).read_to_end(&mut text).with_context(|| format!("read {address}"))?;
         let parsed = release::parse(&String::from_utf8_lossy(&text));
         self.checksums =
             parsed.map_err(|line| invalid(format!("line {line} of {address} is not output of sha256sum")))?;
-        if self.location.starts_with("http://") {
-            term::note("the checksums came over plain HTTP, so they detect damage but not tampering");
-        }
+        self.listing = text;
         Ok(true)
+    }
+
+    fn read_small(&self, name: &str) -> Result<Option<Vec<u8>>> {
+        let Some(content) = self.read(name, "")? else { return Ok(None) };
+        let mut text = Vec::new();
+        let read = content.take(CHECKSUMS_BYTES_MAX).read_to_end(&mut text);
+        read.map(|_| Some(text)).with_context(|| format!("read {}/{name}", shown(&self.location)))
     }
 
     /// The content of a file at the location; `None` if there is none.
@@ -149,23 +218,13 @@ impl Source {
                 .hint("check the URL, or download the file and give its path")
         };
         let client = outbound::Client::new(outbound::Options::default())?;
-        let mut url = format!("{address}{query}");
-        for _ in 0..REDIRECTS_MAX {
-            let response = client.send("GET", &url, &[], &[]).map_err(|error| failed(os::text::chain(&error)))?;
-            match (response.status, response.header("location")) {
-                (200, _) => return Ok(Some(Box::new(response))),
-                (404 | 410, _) => return Ok(None),
-                (301..=303 | 307 | 308, Some(location)) => {
-                    let is_secure = url.starts_with("https://");
-                    let next = outbound::redirect_target(&url, location);
-                    url = next
-                        .filter(|next| next.starts_with("https://") || !is_secure)
-                        .ok_or_else(|| failed("the server redirects to an invalid or insecure URL".to_owned()))?;
-                }
-                (status, _) => bail!(failed(format!("the server responded with status {status}"))),
-            }
+        let response =
+            client.download(&format!("{address}{query}")).map_err(|error| failed(os::text::chain(&error)))?;
+        match response.status {
+            200 => Ok(Some(Box::new(response))),
+            404 | 410 => Ok(None),
+            status => bail!(failed(format!("the server responded with status {status}"))),
         }
-        bail!(failed(format!("there are more than {REDIRECTS_MAX} redirects")))
     }
 }
 

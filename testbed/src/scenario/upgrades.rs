@@ -14,7 +14,7 @@ use types::datastore::View;
 use super::pg::{self, Database, PATIENCE};
 use crate::cluster::{HTTP_PORT, Options};
 use crate::load::{Load, Seen};
-use crate::{App, Cluster, Hosts, say, shell};
+use crate::{App, Cluster, Hosts, release, say, shell};
 
 const APP: &str = "names";
 
@@ -61,7 +61,7 @@ struct Rig {
     dir: TempDir,
 }
 
-/// Run `parts` under `rate` requests a second. With `earlier`, the cluster starts on that binary and is first upgraded by hand.
+/// Run `parts` under `rate` requests a second. With `earlier`, the cluster starts on that binary and is first upgraded to this one.
 ///
 /// # Panics
 /// If a command does not end as it should.
@@ -70,7 +70,7 @@ pub fn run(earlier: Option<&Path>, parts: &[&str], rate: u32) -> Vec<Outcome> {
     assert!(parts.iter().all(|part| PARTS.contains(part)), "the parts are {PARTS:?}");
     let mut rig = Rig::start(earlier, rate);
     let mut outcomes =
-        Vec::from_iter(earlier.map(|_| rig.measure("from the earlier release", &[0, 1, 2], Rig::by_hand)));
+        Vec::from_iter(earlier.map(|_| rig.measure("from the earlier release", &[0, 1, 2], Rig::leave_earlier)));
     for part in parts {
         outcomes.push(match *part {
             "bad" => rig.measure(part, &[0, 1, 2], Rig::bad),
@@ -179,6 +179,15 @@ impl Rig {
         self.first().json(&["upgrade", "--status"])["state"].as_str().unwrap().to_owned()
     }
 
+    fn leave_earlier(&mut self) {
+        if self.first().slipway(&["upgrade", "--help"]).stdout.contains("--rollback") {
+            self.hosts.hosts.iter().for_each(|host| host.load_layers(&["run", "git"]));
+            install(&self.upgrade_from_server("first", &[]), &self.dir.path().join("current"));
+        } else {
+            self.by_hand();
+        }
+    }
+
     /// The steps of the manual for a release without `slipway upgrade`.
     fn by_hand(&mut self) {
         let current = self.dir.path().join("current");
@@ -229,14 +238,22 @@ impl Rig {
             .for_each(|host| _ = shell::run(host.command("cmp".as_ref()).arg(&before).arg(host.binary())).ok());
     }
 
-    /// From a release on a web server.
     fn upgrade(&mut self) {
-        let binary = self.build("second");
-        let release = self.dir.path().join("release");
-        let script = r#"mkdir -p "$1/s/bin"; cd "$1"; ln "$0" s/bin/; name=slipway-9.0.0-linux-$(dpkg --print-architecture).tar.gz
-            tar -c s | gzip -1 >$name; sha256sum $name >SHA256SUMS"#;
+        // A binary that is not from a release trusts no key.
+        let key = release::key(self.dir.path()).with_extension("pub");
+        let _ = self.upgrade_from_server("second", &["--key", key.to_str().unwrap()]);
+    }
+
+    /// Upgrade to a signed release on a web server, whose binary then refuses forgeries. Returns that binary.
+    fn upgrade_from_server(&self, name: &str, flags: &[&str]) -> PathBuf {
+        let binary = self.build(name);
+        let release = binary.with_file_name("release");
+        release::publish(&binary, "1", &release::key(self.dir.path()), &release);
         let host = self.first();
-        let _ = host.inside("sh", &["-ec", script, binary.to_str().unwrap(), release.to_str().unwrap()]).ok();
+        let sh = |script: &str| host.inside("sh", &["-ec", script]);
+        let _ =
+            sh(&format!("tar -xOzf {}/*.tar.gz --wildcards '*/bin/slipway' >{}", release.display(), binary.display()))
+                .ok();
         let _server = host.hold(&[
             "python3",
             "-m",
@@ -250,12 +267,16 @@ impl Rig {
         wait_until("the web server", PATIENCE, || {
             (host.inside("curl", &["-s", "--noproxy", "*", "127.0.0.1:8700"]).code == 0).then_some(())
         });
-        let output = self.upgrade_when_healthy(&["http://127.0.0.1:8700"]);
+        let output = self.upgrade_when_healthy(&[&["http://127.0.0.1:8700"], flags].concat());
         say(&output.to_string());
         assert!(output.ok().starts_with("Upgraded to"));
         self.assert_all_run(&binary);
         assert_eq!(self.state(), "complete");
         assert!(host.slipway(&["upgrade"]).ok().contains("already"));
+        let forged = || self.upgrade_when_healthy(&["http://127.0.0.1:8700/forged"]);
+        release::assert_forgeries_are_refused(release.to_str().unwrap(), sh, forged);
+        self.assert_all_run(&binary);
+        binary
     }
 
     fn rollback(&mut self) {

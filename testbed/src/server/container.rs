@@ -3,6 +3,7 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use testkit::TempDir;
@@ -33,7 +34,7 @@ pub enum Init {
 #[derive(Debug)]
 pub struct Container {
     /// Its network.
-    pub net: Net,
+    pub net: Arc<Net>,
     dir: TempDir,
     lower: PathBuf,
     srv: PathBuf,
@@ -59,7 +60,8 @@ impl Container {
         }
         std::fs::write(dir.path().join("boot.sh"), include_str!("boot.sh")).unwrap();
         std::fs::write(dir.path().join("resolv.conf"), format!("nameserver {RESOLVER}\n")).unwrap();
-        let mut container = Container { net, dir, lower: lower.into(), srv: srv.into(), init, unshare: None, janitor };
+        let mut container =
+            Container { net: Arc::new(net), dir, lower: lower.into(), srv: srv.into(), init, unshare: None, janitor };
         container.power_on();
         container
     }

@@ -9,8 +9,10 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::laptop::{SERVER_V4, SERVER_V6};
-use super::{Laptop, Server};
-use crate::{say, shell};
+use super::{Laptop, Server, System};
+use crate::{release, say, shell};
+
+mod ubuntu;
 
 /// Longest wait for an app, which under emulation includes the start of the host and of Postgres.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -20,11 +22,14 @@ const FOOTPRINT: &str =
     "find /etc /run /usr/bin /usr/lib/systemd /usr/share/doc /usr/share/man /var/lib /var/log /srv /sys/fs/cgroup \
     -maxdepth 4 -iname '*slipway*' ! -path '/srv/release-*' ! -path '/var/lib/dpkg/*'
     ls /sys/class/net; grep slipway /proc/1/mountinfo || true; ls -l /proc/[0-9]*/exe 2>&1 | grep slipway || true
-    systemctl list-units --all --no-legend 'slipway*'; nft list tables; grep . /proc/sys/net/ipv4/conf/*/forwarding";
+    systemctl list-units --all --no-legend 'slipway*'; nft list tables; grep -s slipway /sys/kernel/security/apparmor/profiles || true
+    grep . /proc/sys/net/ipv4/conf/*/forwarding";
 
 /// The parts that differ between journeys.
 #[derive(Clone, Copy, Debug)]
 pub struct Options<'a> {
+    /// The server's operating system.
+    pub system: System,
     /// The host's data directory, on the file system of `/srv`.
     pub data_dir: &'a str,
     /// The directory of one more app, which is pushed unchanged with a database and must answer 200.
@@ -44,7 +49,7 @@ struct Journey<'a> {
 /// At the first thing that is not as a user expects it, after printing the server's logs.
 pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<'a>) {
     type Step<'a> = (&'static str, fn(&mut Journey<'a>));
-    let steps: [Step<'a>; 20] = [
+    let steps: [Step<'a>; 21] = [
         ("install the package", Journey::install),
         ("init and start", Journey::start),
         ("push from the laptop", Journey::push),
@@ -54,6 +59,7 @@ pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<
         ("fork Postgres for a preview", Journey::fork_for_a_preview),
         ("hit a memory limit", Journey::hit_memory_limit),
         ("systemctl restart", Journey::restart),
+        ("an unattended upgrade of Ubuntu", Journey::upgrade_unattended),
         ("hang the daemon", Journey::hang),
         ("reboot", Journey::reboot),
         ("hard reset", Journey::reset),
@@ -149,13 +155,41 @@ impl Journey<'_> {
         let _ = self.wait_for("/notes");
     }
 
+    fn is_packaged(&self) -> bool {
+        self.options.system != System::Bare
+    }
+
+    fn binary(&self) -> &'static str {
+        if self.is_packaged() { "/usr/bin/slipway" } else { "/usr/local/bin/slipway" }
+    }
+
+    /// The command that removes Slipway with all its data.
+    fn uninstall(&self) -> &'static str {
+        if self.is_packaged() {
+            "apt-get purge --yes slipway"
+        } else {
+            "slipway host stop --purge --yes; rm /usr/local/bin/slipway"
+        }
+    }
+
+    fn assert_revision(&self, revision: &str) {
+        let installed =
+            format!("tar -xOzf /srv/release-{revision}/*.tar.gz --wildcards '*/bin/slipway' | cmp - {}", self.binary());
+        let _ = self.root(&installed);
+        if self.is_packaged() {
+            assert!(
+                self.root("dpkg-query --show --showformat '${Version}' slipway").ends_with(&format!("-{revision}"))
+            );
+            assert!(!self.root("dpkg --verify slipway").contains("/usr/bin/"));
+        }
+    }
+
     fn install(&mut self) {
+        self.enable_ufw();
         self.footprint = self.root(FOOTPRINT);
         let _ = self.root("bash /srv/provision.sh /srv/release-1 install");
-        assert_eq!(
-            self.root("systemctl is-enabled slipway || true; systemctl is-active slipway || true"),
-            "disabled\ninactive"
-        );
+        let state = self.root("systemctl is-enabled slipway || true; systemctl is-active slipway || true");
+        assert_eq!(state, if self.is_packaged() { "disabled\ninactive" } else { "not-found\ninactive" });
     }
 
     fn start(&mut self) {
@@ -166,10 +200,9 @@ impl Journey<'_> {
             self.root("systemctl is-enabled slipway; systemctl is-active slipway slipway-jobs"),
             "enabled\nactive\nactive"
         );
-        assert!(
-            self.root("systemctl show --value --property FragmentPath slipway")
-                .ends_with("lib/systemd/system/slipway.service")
-        );
+        let unit = self.root("systemctl show --value --property FragmentPath slipway");
+        assert_eq!(unit.ends_with("lib/systemd/system/slipway.service"), self.is_packaged(), "{unit}");
+        self.open_ufw();
         assert!(self.root("findmnt --noheadings --output PROPAGATION /run").contains("shared"));
         for log in ["journalctl --unit slipway --priority info..info", "slipway host log -n 10000"] {
             assert!(self.root(log).contains("host started"), "{log}");
@@ -339,23 +372,26 @@ impl Journey<'_> {
     }
 
     fn upgrade_and_roll_back(&mut self) {
+        let upgrade = || self.server.sh("slipway upgrade /srv/release-2/forged");
+        release::assert_forgeries_are_refused("/srv/release-2", |script| self.server.sh(script), upgrade);
         // The app's kill for memory is no reason to refuse.
-        for (command, revision) in [("/srv/release-2", "-2"), ("--rollback", "-1")] {
-            let _ = self.root(&format!("slipway upgrade {command}"));
-            assert!(self.root("dpkg-query --show --showformat '${Version}' slipway").ends_with(revision));
-            assert!(!self.root("dpkg --verify slipway").contains("/usr/bin/"));
-            let _ = self.root(
-                "for pid in $(pgrep -f 'slipway.* (host|router)$'); do cmp /proc/$pid/exe /usr/bin/slipway; done",
-            );
+        for (command, revision) in [("/srv/release-2", "2"), ("--rollback", "1")] {
+            assert!(!self.root(&format!("slipway upgrade {command} 2>&1")).contains("warning"));
+            self.assert_revision(revision);
+            let binary = self.binary();
+            let _ = self.root(&format!(
+                "for pid in $(pgrep -f 'slipway.* (host|router)$'); do cmp /proc/$pid/exe {binary}; done"
+            ));
             let _ = self.wait_for("/notes");
         }
     }
 
     fn upgrade(&mut self) {
-        self.replace_daemon("bash /srv/provision.sh /srv/release-2 init");
-        assert!(self.root("dpkg-query --show --showformat '${Version}' slipway").ends_with("-2"));
+        let restart = if self.is_packaged() { "" } else { "slipway host restart" };
+        self.replace_daemon(&format!("bash /srv/provision.sh /srv/release-2 init; {restart}"));
+        self.assert_revision("2");
         let exe = self.root(&format!("readlink /proc/{}/exe", self.daemon_pid()));
-        assert_eq!(exe, "/usr/bin/slipway", "the daemon runs a deleted file");
+        assert_eq!(exe, self.binary(), "the daemon runs a deleted file");
         let _ = self.developer("slipway restart");
         // The kill for memory is a condition until the next evaluation sees the new release.
         let is_healthy = || self.root("slipway doctor 2>&1 || true").contains("nothing is wrong").then_some(());
@@ -365,6 +401,9 @@ impl Journey<'_> {
 
     /// Builds without the package ran from `/usr/local/bin` under one unit of this form.
     fn leave_older_unit(&mut self) {
+        if !self.is_packaged() {
+            return;
+        }
         let unit = "[Service]\nType=exec\nExecStart=\"/usr/local/bin/slipway\" --config \"/etc/slipway/host.json\" host\n\
             KillMode=process\nDelegate=yes\nRestart=always\n[Install]\nWantedBy=multi-user.target";
         self.replace_daemon(&format!(
@@ -400,10 +439,10 @@ impl Journey<'_> {
         let before = self.settled_notes();
         // It returns when the archive has all earlier commits.
         let _ = self.developer("slipway pg backups create");
-        let data = self.options.data_dir;
+        let (data, uninstall) = (self.options.data_dir, self.uninstall());
         let _ = self.root(&format!(
             "slipway backups key >/srv/key; mkdir /srv/new; cp -al {data}/stack {data}/.slipway /srv/new
-            apt-get purge --yes slipway; [ ! -e {data} ]; bash /srv/provision.sh /srv/release-2 install; mv /srv/new {data}
+            {uninstall}; [ ! -e {data} ]; bash /srv/provision.sh /srv/release-2 install; mv /srv/new {data}
             slipway init --restore /srv/backups --key-file /srv/key --data-dir {data}"
         ));
         let notes = self.wait_for("/notes");
@@ -429,7 +468,7 @@ impl Journey<'_> {
     }
 
     fn purge(&mut self) {
-        let _ = self.root("apt-get purge --yes slipway");
+        let _ = self.root(self.uninstall());
         assert_eq!(self.root(FOOTPRINT), self.footprint);
     }
 }

@@ -1,4 +1,4 @@
-//! A stock Debian 13 in QEMU, under software emulation: its own kernel, systemd, cgroup v2 only, and 1 GB of memory.
+//! A server in QEMU, under software emulation: its own kernel, systemd, cgroup v2 only, and 1 GB of memory.
 
 use std::io::Write as _;
 use std::os::unix::net::UnixStream;
@@ -11,7 +11,7 @@ use rpc::Client;
 use types::stack::Distribution;
 
 use super::laptop::{CABLE, SERVER_V4, SERVER_V6};
-use super::{Container, Init, Laptop, Server};
+use super::{Container, Init, Laptop, Server, System};
 use crate::gateway::RESOLVER;
 use crate::say;
 use crate::shell::{self, Output, sh};
@@ -22,8 +22,9 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(900);
 const MEMORY_MIB: &str = "1024";
 
 /// The layers that Python apps and Postgres use. Making one in the guest takes many minutes.
+/// A system without Debian's tools makes the last one there all the same, to show that it can.
 const LAYERS: [&str; 8] =
-    ["git", "python-3.13", "python-3.14", "build", "static", "pgbouncer", "postgresql-18", "installer"];
+    ["git", "python-3.13", "python-3.14", "build", "static", "postgresql-18", "installer", "pgbouncer"];
 
 /// A running virtual machine, reached from a laptop.
 #[derive(Debug)]
@@ -40,18 +41,21 @@ impl<'a> Vm<'a> {
     /// # Panics
     /// If it does not boot.
     #[must_use]
-    pub fn boot(dir: &Path, binary: &Path, laptop: &'a Laptop) -> Vm<'a> {
+    pub fn boot(dir: &Path, system: System, binary: &Path, laptop: &'a Laptop) -> Vm<'a> {
         let root = dir.join("root");
         if !root.exists() {
-            say("making the root file system of Debian 13");
+            let name = format!("{system:?}").to_lowercase();
+            say(&format!("making the root file system of {name}"));
             std::fs::create_dir_all(dir).unwrap();
-            let _ =
-                sh("sh", &["-c", include_str!("image.sh"), "image.sh", root.to_str().unwrap(), SERVER_V4, SERVER_V6])
-                    .ok();
+            let _ = sh(
+                "sh",
+                &["-c", include_str!("image.sh"), "image.sh", root.to_str().unwrap(), SERVER_V4, SERVER_V6, &name],
+            )
+            .ok();
         }
         super::stage_releases(binary, &root.join("srv"));
         say("downloading the package's dependencies and making stack layers, outside the guest");
-        fill_caches(&root);
+        fill_caches(&root, system);
         std::fs::create_dir_all(root.join("root/.ssh")).unwrap();
         let _ = std::fs::copy(laptop.path(".ssh/id_ed25519.pub"), root.join("root/.ssh/authorized_keys")).unwrap();
         let disk = dir.join("disk");
@@ -85,15 +89,22 @@ impl<'a> Vm<'a> {
 }
 
 /// Install the package in a throwaway view of `root`, and keep the downloaded packages and the stack layers that its host makes.
-fn fill_caches(root: &Path) {
+fn fill_caches(root: &Path, system: System) {
     let container = Container::boot(root, &root.join("srv"), Init::Shell);
-    let start = "rm -rf /srv/data /srv/archives; mkdir -p /srv/stack
-        apt-get update; apt-get install --yes --no-install-recommends /srv/release-1/*.deb
-        cp -a /var/cache/apt/archives /srv/archives; cp -a /var/lib/apt/lists /srv/archives/lists
-        slipway init --data-dir /srv/data; cp -al /srv/stack /srv/data/stack; slipway host start --wait";
-    let _ = container.sh(start).ok();
+    let install = match system {
+        System::Debian => {
+            "apt-get update; apt-get install --yes --no-install-recommends /srv/release-1/*.deb
+            cp -a /var/cache/apt/archives /srv/archives; cp -a /var/lib/apt/lists /srv/archives/lists"
+        }
+        System::Ubuntu | System::Bare => "sh /srv/release-1/install.sh --prefix /usr /srv/release-1",
+    };
+    let start = format!(
+        "rm -rf /srv/data /srv/archives; mkdir -p /srv/stack; {install}
+        slipway init --data-dir /srv/data; cp -al /srv/stack /srv/data/stack; slipway host start --wait"
+    );
+    let _ = container.sh(&start).ok();
     let host = Client::socket(&container.path("/run/slipway/host.sock")).timeout(None);
-    for layer in LAYERS {
+    for layer in &LAYERS[..LAYERS.len() - usize::from(system != System::Debian)] {
         let last =
             host.lines(&STACK, &[layer], &[("distribution", Distribution::CURRENT.as_str())], &()).unwrap().last();
         assert!(matches!(last, Some(Ok(StackProgress::Ready(_)))), "{layer}: {last:?}");
@@ -102,6 +113,9 @@ fn fill_caches(root: &Path) {
         "slipway host stop; rm -rf /srv/stack /srv/data/stack/apt*; mv /srv/data/stack /srv/stack; rm -rf /srv/data";
     let _ = container.sh(keep).ok();
     drop(container);
+    if system != System::Debian {
+        return;
+    }
     let place = "rm -rf var/lib/apt/lists var/cache/apt/archives; mv srv/archives/lists var/lib/apt/; mv srv/archives var/cache/apt/";
     let _ = shell::run(std::process::Command::new("sh").args(["-ec", place]).current_dir(root)).ok();
 }

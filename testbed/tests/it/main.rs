@@ -10,6 +10,7 @@ mod broken_releases;
 mod builds;
 mod client;
 mod clients;
+mod clouds;
 mod comforts;
 mod compose;
 mod conditions;

@@ -21,7 +21,11 @@ fn cluster_lives_under_systemd_from_install_to_purge() {
     let mut container = Container::boot(Path::new("/"), srv.path(), Init::Systemd);
     let laptop = Laptop::default();
     laptop.plug_into(&container.net);
-    journey::run(&mut container, &laptop, Options { data_dir: "/srv/slipway", app: None });
+    journey::run(
+        &mut container,
+        &laptop,
+        Options { system: server::System::Debian, data_dir: "/srv/slipway", app: None },
+    );
 }
 
 fn state_of(observer: &Cluster, host: &str) -> String {

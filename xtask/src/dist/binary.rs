@@ -84,6 +84,8 @@ pub(super) struct Binary {
     pub architecture: Architecture,
     pub version: String,
     pub commit: Option<String>,
+    /// The settings that are appended to it.
+    pub stamp: String,
 }
 
 impl Binary {
@@ -93,7 +95,13 @@ impl Binary {
 
     /// Run the program for its version.
     pub(super) fn query(path: &Path, architecture: Architecture) -> Result<Binary> {
-        let binary = Binary { path: path.canonicalize()?, architecture, version: String::new(), commit: None };
+        let binary = Binary {
+            path: path.canonicalize()?,
+            architecture,
+            version: String::new(),
+            commit: None,
+            stamp: String::new(),
+        };
         let text = output(binary.command().args(["version", "--json"])).with_context(|| {
             let hint = if binary.is_native() { "" } else { "; another architecture needs the package qemu-user" };
             format!("get the version of {}{hint}", path.display())
@@ -121,7 +129,7 @@ impl Binary {
     /// Put the binary, the manual pages and the completions below `prefix`. `zsh` and `fish` are below `share`.
     pub(super) fn install(&self, prefix: &Path, zsh: &str, fish: &str) -> Result<()> {
         let content = fs::read(&self.path).with_context(|| format!("read {}", self.path.display()))?;
-        write(&prefix.join("bin/slipway"), content, 0o755)?;
+        write(&prefix.join("bin/slipway"), [&content, self.stamp.as_bytes()].concat(), 0o755)?;
         let share = prefix.join("share");
         output(self.command().arg("man").arg(share.join("man/man1")))?;
         let script = |shell: &str| output(self.command().args(["completions", shell]));

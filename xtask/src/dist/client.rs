@@ -1,11 +1,10 @@
-//! The archive of the client-only binary. It needs only `cargo` and `tar`, so that it can be built on macOS and Windows.
+//! The archive of the client-only binary. It needs only `cargo`, so that it can be built on macOS and Windows.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use super::{Stage, last_commit, notices, output, source, write};
+use super::{Stage, archive, last_commit, neutral_paths, notices, output, source, write};
 
 /// The largest client that is released.
 const BYTES_MAX: u64 = 12_000_000;
@@ -39,10 +38,8 @@ pub(super) fn build(target: &str, out: &Path) -> Result<PathBuf> {
     let tree = stage.0.join(&name);
     write(&tree.join(if target.contains("windows") { "slipway.exe" } else { "slipway" }), binary, 0o755)?;
     write(&tree.join("LICENSE"), source("LICENSE")?, 0o644)?;
-    write(&tree.join("third-party-notices"), notices::text("cli", target)?, 0o644)?;
-    let file = format!("{name}.tar.gz");
-    // Relative paths only: GNU tar takes `C:` for a remote host.
-    output(Command::new("tar").args(["-czf", &file, &name]).current_dir(&stage.0))?;
+    write(&tree.join("third-party-notices"), notices::text(&notices::linked_crates("cli", target)?)?, 0o644)?;
+    let file = archive::pack(&stage.0, &name, flate2::Compression::best())?;
     std::fs::rename(stage.0.join(&file), out.join(&file)).with_context(|| format!("write {file}"))?;
     Ok(out.join(file))
 }
@@ -59,6 +56,7 @@ fn compile(target: &str) -> Result<Vec<u8>> {
         "--target",
         target,
     ]);
+    cargo.args(["--config", &neutral_paths()]);
     if target == "x86_64-unknown-linux-gnu" {
         // Folds identical code. The official toolchain links this target with LLD.
         cargo.args(["--", "-Clink-arg=-Wl,--icf=all"]);

@@ -18,7 +18,9 @@ pub(super) fn build(binary: &Binary, options: &Options, notices: &str, stage: &P
     control(binary, &version, &tree)?;
     // Modes must not depend on the builder's umask.
     output(Command::new("chmod").args(["-R", "u=rwX,go=rX,a-s"]).arg(&tree))?;
-    let file = stage.join(format!("slipway_{version}_{}.deb", binary.architecture.debian));
+    // GitHub would replace a tilde in the name.
+    let name = version.replace('~', "-");
+    let file = stage.join(format!("slipway_{name}_{}.deb", binary.architecture.debian));
     let compression = if options.binary.is_some() { ["-Zgzip", "-z1"] } else { ["-Zxz", "-z6"] };
     let mut dpkg = Command::new("dpkg-deb");
     dpkg.env("SOURCE_DATE_EPOCH", source_date()?.to_string()).arg("--root-owner-group").args(compression);

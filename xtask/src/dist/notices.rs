@@ -1,4 +1,4 @@
-//! Licence notices of the third-party code in the binary, from the crates' own files.
+//! The third-party code in a binary: licence notices from the crates' own files, and a list for programs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -19,7 +19,7 @@ struct Metadata {
 }
 
 #[derive(Deserialize)]
-struct Package {
+pub(super) struct Package {
     name: String,
     version: String,
     license: Option<String>,
@@ -29,13 +29,43 @@ struct Package {
     manifest_path: PathBuf,
 }
 
-/// A list of the crates that are linked for `target`, then each distinct licence text once.
-pub(super) fn text(package: &str, target: &str) -> Result<String> {
+/// The libraries that are linked besides crates, with their licences.
+const LIBRARIES: [(&str, &str); 3] = [
+    ("rust-std", "MIT OR Apache-2.0"),
+    ("glibc", "LGPL-2.1-or-later"),
+    ("libgcc", "GPL-3.0-or-later WITH GCC-exception-3.1"),
+];
+
+/// A bill of materials in the format CycloneDX, without the time and the serial number that would differ between builds.
+pub(super) fn components(version: &str, crates: &[Package]) -> String {
+    let library = |name: &str, license: &str| {
+        // Old crates separate alternatives with a slash.
+        let license = Vec::from_iter(license.split('/').map(str::trim)).join(" OR ");
+        serde_json::json!({ "type": "library", "name": name, "licenses": [{ "expression": license }] })
+    };
+    let of_crate = |package: &Package| {
+        let mut component = library(&package.name, package.license.as_deref().unwrap_or_default());
+        component["version"] = package.version.clone().into();
+        component["purl"] = format!("pkg:cargo/{}@{}", package.name, package.version.replace('+', "%2B")).into();
+        component
+    };
+    let components = Vec::from_iter(
+        LIBRARIES.map(|(name, license)| library(name, license)).into_iter().chain(crates.iter().map(of_crate)),
+    );
+    let own = serde_json::json!({ "type": "application", "name": "slipway", "version": version, "licenses": [{ "expression": "Apache-2.0" }] });
+    let whole = serde_json::json!({
+        "bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1, "metadata": { "component": own }, "components": components,
+    });
+    format!("{whole:#}\n")
+}
+
+/// A list of the crates, then each distinct licence text once.
+pub(super) fn text(crates: &[Package]) -> Result<String> {
     let mut text = source("packaging/notices-header.txt")? + "\n";
     let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for package in linked_crates(package, target)? {
+    for package in crates {
         let label = format!("{} {}", package.name, package.version);
-        let license = package.license.with_context(|| format!("the crate {label} names no licence"))?;
+        let license = package.license.as_ref().with_context(|| format!("the crate {label} names no licence"))?;
         let files = licence_files(package.manifest_path.parent().unwrap_or(&package.manifest_path))?;
         let _ = writeln!(text, "{label}: {license}");
         if files.is_empty() && !package.authors.is_empty() {
@@ -54,7 +84,7 @@ pub(super) fn text(package: &str, target: &str) -> Result<String> {
     Ok(text)
 }
 
-fn linked_crates(package: &str, target: &str) -> Result<Vec<Package>> {
+pub(super) fn linked_crates(package: &str, target: &str) -> Result<Vec<Package>> {
     let cargo = |args: &[&str]| output(crate::plain_cargo().args(args).arg("--locked").current_dir(workspace()));
     let tree =
         cargo(&["tree", "--package", package, "--edges=normal,no-proc-macro", "--prefix=none", "--target", target])?;

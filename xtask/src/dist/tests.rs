@@ -8,6 +8,7 @@ use super::*;
 mod build_script;
 mod installer;
 mod lifecycle;
+mod signatures;
 
 /// Stands in for the binary where only the packaging is under test.
 const STAND_IN: &str = r#"#!/bin/sh
@@ -26,13 +27,17 @@ fn native() -> Architecture {
 
 /// Make a release of the stand-in in `dir/release`.
 fn stand_in_release(dir: &Path, revision: u32) -> Release {
+    stand_in_with(dir, "1.2.3", Options { revision, ..Options::default() })
+}
+
+fn stand_in_with(dir: &Path, version: &str, options: Options) -> Release {
     let path = dir.join("stand-in");
     // Written by another process: a fork by a parallel test would keep our descriptor open and make the file busy.
     let mut shell = Command::new("sh");
-    output(shell.args(["-c", r#"printf %s "$1" >"$0" && chmod +x "$0""#]).arg(&path).arg(STAND_IN)).unwrap();
+    shell.args(["-c", r#"printf %s "$1" >"$0" && chmod +x "$0""#]);
+    output(shell.arg(&path).arg(STAND_IN.replace("1.2.3", version))).unwrap();
     let binary = Binary::query(&path, native()).unwrap();
-    package(&binary, &Options { binary: Some(path), target: None, out: dir.join("release"), revision, client: None })
-        .unwrap()
+    package(&binary, &Options { binary: Some(path), out: dir.join("release"), ..options }).unwrap()
 }
 
 #[test]
@@ -43,7 +48,7 @@ fn flags_are_read_and_mistakes_named() {
         target: Some("t".to_owned()),
         out: "/out".into(),
         revision: 7,
-        client: None,
+        ..Options::default()
     };
     assert_eq!(parsed("--binary b --target t --out /out --revision 7").unwrap(), expected);
     for (line, cause) in
@@ -67,7 +72,7 @@ fn unusable_binaries_and_targets_are_refused() {
         (&cut, Some("riscv64gc-unknown-linux-gnu".to_owned()), "not for riscv64gc"),
     ] {
         let options =
-            Options { binary: Some(binary.into()), target, out: dir.path().join("out"), revision: 1, client: None };
+            Options { binary: Some(binary.into()), target, out: dir.path().join("out"), ..Options::default() };
         let error = format!("{:#}", build(&options).unwrap_err());
         assert!(error.contains(cause), "{error}");
     }
@@ -104,7 +109,14 @@ fn release_is_complete_and_reproducible() {
     }
     let checked =
         output(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(dir.path().join("release")));
-    assert_eq!(checked.unwrap().lines().count(), 3);
+    assert_eq!(checked.unwrap().lines().count(), 4);
+    let components = fs::read(release.tarball.with_extension("").with_extension("cdx.json")).unwrap();
+    let components: serde_json::Value = serde_json::from_slice(&components).unwrap();
+    let licence = |name: &str| {
+        let found = components["components"].as_array().unwrap().iter().find(|component| component["name"] == name);
+        found.unwrap()["licenses"][0]["expression"].as_str().unwrap().to_owned()
+    };
+    assert!(licence("glibc").starts_with("LGPL") && licence("rustls").contains("ISC"));
     let first = fs::read_to_string(&release.checksums).unwrap();
     if last_commit("%ct").is_some() {
         assert_eq!(fs::read_to_string(stand_in_release(dir.path(), 3).checksums).unwrap(), first);

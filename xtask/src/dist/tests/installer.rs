@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use super::*;
 
 /// Serve the files of `dir` on loopback while `client` runs with the URL.
-fn serve(dir: &Path, client: impl FnOnce(&str) + Send) {
+pub(super) fn serve(dir: &Path, client: impl FnOnce(&str) + Send) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::scope(|scope| {
@@ -28,7 +28,7 @@ fn serve(dir: &Path, client: impl FnOnce(&str) + Send) {
 }
 
 /// Pipe `script` into a shell, to install below `dir/prefix`. Returns success and the messages.
-fn pipe(dir: &Path, script: &str, args: &[&str]) -> (bool, String) {
+pub(super) fn pipe(dir: &Path, script: &str, args: &[&str]) -> (bool, String) {
     let mut shell = Command::new("sh");
     shell.args(["-s", "--", "--prefix", "prefix"]).args(args).current_dir(dir).env("no_proxy", "*").env("TMPDIR", dir);
     let mut child = shell.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -53,7 +53,9 @@ fn installs_only_what_matches_its_checksum() {
     };
     serve(&dir.join("release"), |url| {
         let file_url = format!("{url}/{name}");
-        for args in [&[url][..], &[&file_url], &["release/"], &[tarball], &["--sha256", &digest, tarball]] {
+        let allow = "--allow-unsigned";
+        for args in [&[allow, url][..], &[allow, &file_url], &["release/"], &[tarball], &["--sha256", &digest, tarball]]
+        {
             let (success, log) = pipe(dir, &script, args);
             assert!(success && log.contains("installed slipway 1.2.3"), "{args:?}: {log}");
             assert!(dir.join("prefix/bin/slipway").exists() && dir.join("prefix/share/man/man1/slipway.1").exists());
@@ -67,7 +69,7 @@ fn installs_only_what_matches_its_checksum() {
         refused(&[release.deb.to_str().unwrap()], "need a tarball");
         refused(&["--sha256", &"0".repeat(64), tarball], "checksum mismatch");
         fs::File::options().append(true).open(tarball).unwrap().write_all(b"\0").unwrap();
-        refused(&[url], "checksum mismatch");
+        refused(&[allow, url], "checksum mismatch");
         refused(&[tarball], "checksum mismatch");
         fs::write(&release.checksums, "<html>").unwrap();
         refused(&[url], "lists no tarball");
