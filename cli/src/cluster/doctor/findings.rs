@@ -49,6 +49,8 @@ pub struct Seen {
     pub routers_behind: Vec<String>,
     /// The cluster's domain and the result of resolving a name below it; `None` if it needs no DNS.
     pub domain: Option<(String, Result<(), String>)>,
+    /// The headers that this host takes from its trusted proxies, besides the usual two; `None` without such proxies.
+    pub trusted_headers: Option<Vec<String>>,
     /// The probes from inside the network of jobs, on each host that responds.
     pub probes: Vec<HostProbes>,
     /// The comparison of DNS with the hosts.
@@ -262,6 +264,10 @@ pub(super) fn fine(seen: &Seen) -> Vec<String> {
     }
     if matches!(seen.router, Some(Ok(()))) {
         all.push("router     answers".to_owned());
+    }
+    if let Some(more) = &seen.trusted_headers {
+        let more = String::from_iter(more.iter().map(|name| format!(", {name}")));
+        all.push(format!("proxies    may set X-Forwarded-For, X-Forwarded-Proto{more}; the others are dropped, unless --trusted-header names them"));
     }
     let failed: BTreeSet<&str> = probes(seen, ProbeOutcome::Failed).map(|(_, probe)| probe.name.as_str()).into_set();
     let passed: BTreeSet<&str> = probes(seen, ProbeOutcome::Passed).map(|(_, probe)| probe.name.as_str()).into_set();

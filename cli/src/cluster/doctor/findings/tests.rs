@@ -53,6 +53,8 @@ fn doctor_finds_nothing_where_all_is_well() {
     let seen = well();
     assert!(judge(&seen).is_empty(), "{:?}", judge(&seen));
     assert_eq!(fine(&seen).len(), 5, "{:?}", fine(&seen));
+    let behind_a_proxy = fine(&Seen { trusted_headers: Some(vec!["X-Forwarded-Port".to_owned()]), ..well() }).concat();
+    assert!(behind_a_proxy.contains("X-Forwarded-Port; the others are dropped"), "{behind_a_proxy}");
 }
 
 #[test]
