@@ -27,12 +27,29 @@ pub enum System {
     Ubuntu,
     /// One without apt, dpkg, mmdebstrap or Debian's keys, which installs the tarball.
     Bare,
+    /// A stock Debian on arm64.
+    Arm64,
 }
 
 impl System {
     /// All of them, with their names in commands and directories.
-    pub const ALL: [(&str, System); 3] =
-        [("debian", System::Debian), ("ubuntu", System::Ubuntu), ("bare", System::Bare)];
+    pub const ALL: [(&str, System); 4] =
+        [("debian", System::Debian), ("ubuntu", System::Ubuntu), ("bare", System::Bare), ("arm64", System::Arm64)];
+
+    /// The programs that make and run its virtual machine, each with its package. The first is the emulator.
+    #[must_use]
+    pub fn programs(self) -> Vec<(&'static str, &'static str)> {
+        let own: &[_] = match self {
+            System::Arm64 => &[
+                ("qemu-system-aarch64", "qemu-system-arm"),
+                ("qemu-aarch64", "qemu-user"),
+                ("qemu-aarch64-static", "qemu-user-static"),
+                ("arch-test", "arch-test"),
+            ],
+            _ => &[("qemu-system-x86_64", "qemu-system-x86")],
+        };
+        [own, &[("mmdebstrap", "mmdebstrap"), ("mkfs.ext4", "e2fsprogs")]].concat()
+    }
 }
 
 /// A machine that a test controls as its owner would.
@@ -54,7 +71,10 @@ pub trait Server {
 pub fn stage_releases(binary: &Path, dir: &Path) {
     // Symbols are half of a development binary, and would be compressed four times.
     let small = dir.join("binary");
-    let _ = crate::shell::run(std::process::Command::new("strip").arg("-o").arg(&small).arg(binary)).ok();
+    // It refuses those of other architectures.
+    if crate::shell::run(std::process::Command::new("strip").arg("-o").arg(&small).arg(binary)).code != 0 {
+        let _ = std::fs::copy(binary, &small).unwrap();
+    }
     for revision in ["1", "2"] {
         // `slipway upgrade` tells builds apart by their digests.
         std::fs::File::options().append(true).open(&small).unwrap().write_all(revision.as_bytes()).unwrap();

@@ -1,4 +1,4 @@
-//! `cargo xtask vm journey [debian|ubuntu|bare] [--app DIR]`: the journey of [`testbed::server::journey`] in QEMU.
+//! `cargo xtask vm journey [debian|ubuntu|bare|arm64] [--app DIR]`: the journey of [`testbed::server::journey`] in QEMU.
 #![forbid(unsafe_code)]
 
 use std::path::PathBuf;
@@ -15,18 +15,17 @@ fn main() -> Result<()> {
     let app = match &args[usize::from(named.is_some())..] {
         [] => None,
         [flag, dir] if flag == "--app" => Some(PathBuf::from(dir).canonicalize()?),
-        _ => bail!("the journey takes debian, ubuntu or bare, and --app DIR"),
+        _ => bail!("the journey takes debian, ubuntu, bare or arm64, and --app DIR"),
     };
-    for (program, package) in
-        [("qemu-system-x86_64", "qemu-system-x86"), ("mmdebstrap", "mmdebstrap"), ("mkfs.ext4", "e2fsprogs")]
-    {
+    for (program, package) in system.programs() {
         if testkit::program(program).is_none() {
             bail!("{program} is missing: apt-get install --no-install-recommends {package}");
         }
     }
     let began = os::clock::now();
     let laptop = Laptop::default();
-    let mut vm = Vm::boot(&shell::root().join("target/vm/journey").join(name), system, &shell::binary(), &laptop);
+    let binary = std::env::var_os("SERVER_BIN").map_or_else(shell::binary, PathBuf::from);
+    let mut vm = Vm::boot(&shell::root().join("target/vm/journey").join(name), system, &binary, &laptop);
     testbed::say(&format!("{:>4} s  image and boot", os::clock::now().since(began).as_secs()));
     journey::run(&mut vm, &laptop, Options { system, data_dir: "/var/lib/slipway", app: app.as_deref() });
     testbed::say(&format!("the journey passed in {} s", os::clock::now().since(began).as_secs()));

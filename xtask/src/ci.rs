@@ -200,5 +200,10 @@ fn slipway_binary(messages: &[serde_json::Value]) -> Result<String> {
 
 /// Build the binary; gives where it is.
 pub(crate) fn build_binary(options: &[&str]) -> Result<String> {
-    slipway_binary(&build(crate::plain_cargo(), options)?)
+    build_binary_with(crate::plain_cargo(), options)
+}
+
+/// The same with a cargo that is set up for another architecture.
+pub(crate) fn build_binary_with(cargo: Command, options: &[&str]) -> Result<String> {
+    slipway_binary(&build(cargo, options)?)
 }

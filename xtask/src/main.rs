@@ -28,10 +28,11 @@ cargo xtask <task>
   sim CORE [--seed N] [--seeds N] [--steps N]   sweep a core's simulations, e.g. `sim raft --seed 0x2a`
   fuzz PARSER [--minutes N]           mutate a parser's inputs for longer than the tests do
   escapes [N]                         the escape suite, its races N times as long (10), with its table of attempts
-  vm journey [--app DIR]              the package on a stock Debian 13 in QEMU, from install to purge
+  vm journey [ubuntu | bare | arm64] [--app DIR]
+                                      a release on a server in QEMU, from install to purge; by default on Debian 13
   vm encryption [PART ...]            the scenario of encryption between hosts, on a kernel with WireGuard
   vm bench-runtime                    `bench runtime` on control groups v2, against the crun of Debian unstable
-  vm [systemd | TEST ...]             root tests on Debian's kernel with control groups v2, in QEMU
+  vm [systemd | [arm64] TEST ...]     root tests on Debian's kernel with control groups v2, in QEMU
   bench NAME ...                      compare Slipway with its peers: `bench help` lists them
   testbed VERB ...                    clusters on this machine: `testbed help` lists the verbs
 ";

@@ -10,7 +10,10 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail, ensure};
 
 mod encryption;
+mod machine;
 mod runtime_bench;
+
+use machine::Machine;
 
 /// Crates, and the tests of theirs that are run. What is left out needs other programs, or times that this machine cannot keep.
 const TESTS: [(&str, &[&str]); 2] = [
@@ -18,33 +21,34 @@ const TESTS: [(&str, &[&str]); 2] = [
     ("containerd-lite", &["root_", "--skip", "root_limits_are_told_while_the_job_goes_on"]),
 ];
 
-/// The package that names the current kernel's.
-const KERNEL: &str = "linux-image-cloud-amd64";
-
 /// What the disk is found with, before there is anything else.
 const EARLY_MODULES: [&str; 6] =
     ["virtio_ring", "virtio", "virtio_pci_modern_dev", "virtio_pci_legacy_dev", "virtio_pci", "virtio_blk"];
 
 /// With names, only tests that contain one of them are run. `systemd` runs those that need it, on a small Debian.
+/// A leading `arm64` selects that architecture.
 pub(crate) fn run(names: &[String]) -> Result<()> {
     if let Some(args) = names.strip_prefix(&["journey".to_owned()]) {
         return journey(args);
     }
     let with_systemd = names == ["systemd"];
     let names = if with_systemd { &["root_oci_scope_is_systemds".to_owned()] } else { names };
-    for (program, package) in
-        [("qemu-system-x86_64", "qemu-system-x86"), ("mkfs.ext4", "e2fsprogs"), ("strip", "binutils")]
-    {
+    let (machine, names) = match names.strip_prefix(&["arm64".to_owned()]) {
+        Some(names) => (Machine::Arm64, names),
+        None => (Machine::Amd64, names),
+    };
+    for (program, package) in [machine.qemu(), ("mkfs.ext4", "e2fsprogs"), machine.strip()] {
         let found = Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
         found.with_context(|| format!("{program} is missing: apt-get install --no-install-recommends {package}"))?;
     }
-    let place = Path::new("target/vm");
-    let kernel = kernel(&place.join("kernel"))?;
-    if let Some(parts) = names.strip_prefix(&["encryption".to_owned()]) {
-        return encryption::run(place, &kernel, parts);
-    }
-    if names == ["bench-runtime"] {
-        return runtime_bench::run(place, &kernel);
+    let place = machine.place();
+    let kernel = machine.kernel()?;
+    match (machine, names) {
+        (Machine::Amd64, [first, parts @ ..]) if first == "encryption" => {
+            return encryption::run(place, &kernel, parts);
+        }
+        (Machine::Amd64, [only]) if only == "bench-runtime" => return runtime_bench::run(place, &kernel),
+        _ => {}
     }
     let root = place.join("root");
     if root.exists() {
@@ -58,24 +62,24 @@ pub(crate) fn run(names: &[String]) -> Result<()> {
         )?;
         put(Path::new("testbed/vm/tests.service"), &root.join("etc/systemd/system/tests.service"))?;
     } else {
-        tree(&root)?;
+        tree(&root, &kernel)?;
     }
     put(Path::new("testbed/vm/start"), &root.join("sbin/start"))?;
     do_it(Command::new("cp").arg("-r").arg(kernel.join("lib/modules")).arg(root.join("lib")))?;
     let mut script = String::from("failed=0\ncd /tmp\n");
     for (package, usual) in TESTS {
         let options = if names.is_empty() { usual.join(" ") } else { names.join(" ") };
-        for program in build(package)? {
+        for program in build(machine, package)? {
             let target = root.join(program.path.strip_prefix("/")?);
             fs::create_dir_all(target.parent().context("a program lies in a folder")?)?;
-            do_it(Command::new("strip").arg("-o").arg(&target).arg(&program.path))?;
+            do_it(Command::new(machine.strip().0).arg("-o").arg(&target).arg(&program.path))?;
             if program.is_test {
                 script.push_str(&format!("{} --test-threads 2 {options} || failed=1\n", program.path.display()));
             }
         }
     }
     fs::write(root.join("tests"), script + "exit $failed\n")?;
-    boot(&kernel, &early(place, &kernel)?, &disk(place, &root)?, &["-accel", "tcg,thread=multi", "-smp", "2"])
+    boot(machine, &kernel, &early(place, &kernel)?, &disk(place, &root)?, &["-accel", "tcg,thread=multi", "-smp", "2"])
 }
 
 /// A minimal Debian with the kernel's modules. It is kept for later runs.
@@ -103,30 +107,19 @@ fn disk(place: &Path, root: &Path) -> Result<PathBuf> {
     Ok(disk)
 }
 
-/// Run `testbed/vm/journey.rs` on the release binary, or on the one that `SLIPWAY_BIN` names.
+/// Run `testbed/vm/journey.rs` on the release binary, or on the one that `SLIPWAY_BIN` names. An arm64 server has its own,
+/// which `SERVER_BIN` may name.
 fn journey(args: &[String]) -> Result<()> {
-    let binary =
-        std::env::var("SLIPWAY_BIN").or_else(|_| crate::ci::build_binary(&["--release", "--package", "slipway"]))?;
+    let build =
+        |machine: Machine| crate::ci::build_binary_with(machine.cargo()?, &["--release", "--package", "slipway"]);
+    let binary = std::env::var("SLIPWAY_BIN").or_else(|_| build(Machine::Amd64))?;
+    let server = match args.first().map(String::as_str) {
+        Some("arm64") => std::env::var("SERVER_BIN").or_else(|_| build(Machine::Arm64))?,
+        _ => binary.clone(),
+    };
     let mut command = vec!["run", "--quiet", "--package", "testbed", "--bin", "vm-journey", "--"];
     command.extend(args.iter().map(String::as_str));
-    crate::cargo(&command, &[("SLIPWAY_BIN", &binary)])
-}
-
-/// Debian's kernel with its modules, unpacked.
-fn kernel(place: &Path) -> Result<PathBuf> {
-    let place = std::path::absolute(place)?;
-    if place.join("boot").exists() {
-        return Ok(place);
-    }
-    fs::create_dir_all(&place)?;
-    let depends = Command::new("apt-cache").args(["depends", KERNEL]).output().context("ask apt for the kernel")?;
-    let depends = String::from_utf8(depends.stdout)?;
-    let package = depends.lines().find_map(|line| line.trim().strip_prefix("Depends: linux-image-"));
-    let package = package.with_context(|| format!("this distribution has no {KERNEL}"))?;
-    do_it(Command::new("apt-get").args(["download", &format!("linux-image-{package}")]).current_dir(&place))?;
-    let deb = find(&place, |name| name.ends_with(".deb")).context("apt-get left no package")?;
-    do_it(Command::new("dpkg-deb").arg("-x").arg(&deb).arg(&place))?;
-    Ok(place)
+    crate::cargo(&command, &[("SLIPWAY_BIN", &binary), ("SERVER_BIN", &server)])
 }
 
 fn find(dir: &Path, is_it: impl Fn(&str) -> bool) -> Option<PathBuf> {
@@ -135,12 +128,12 @@ fn find(dir: &Path, is_it: impl Fn(&str) -> bool) -> Option<PathBuf> {
 }
 
 /// Folders, and busybox under all its names.
-fn tree(root: &Path) -> Result<()> {
+fn tree(root: &Path, kernel: &Path) -> Result<()> {
     for folder in ["bin", "sbin", "etc", "lib", "proc", "sys", "dev", "tmp", "run", "root", "disk"] {
         fs::create_dir_all(root.join(folder))?;
     }
-    put(Path::new("/bin/busybox"), &root.join("bin/busybox")).context("package busybox-static")?;
-    let names = Command::new("/bin/busybox").arg("--list").output()?.stdout;
+    put(&kernel.join("bin/busybox"), &root.join("bin/busybox"))?;
+    let names = Command::new("/bin/busybox").arg("--list").output().context("package busybox-static")?.stdout;
     for name in String::from_utf8(names)?.lines().filter(|name| *name != "busybox") {
         symlink("busybox", root.join("bin").join(name))?;
     }
@@ -162,16 +155,17 @@ struct Program {
 }
 
 /// The integration tests of a crate, and the programs that they start.
-fn build(package: &str) -> Result<Vec<Program>> {
+fn build(machine: Machine, package: &str) -> Result<Vec<Program>> {
     let options = ["test", "--no-run", "--package", package, "--message-format=json-render-diagnostics"];
-    let output = crate::plain_cargo().args(options).stderr(Stdio::inherit()).output().context("start cargo test")?;
+    let output = machine.cargo()?.args(options).stderr(Stdio::inherit()).output().context("start cargo test")?;
     ensure!(output.status.success(), "cargo test failed");
     let text = String::from_utf8(output.stdout)?;
     let program = |line: &str| {
         let message: serde_json::Value = serde_json::from_str(line).ok()?;
         let path = PathBuf::from(message["executable"].as_str()?);
-        let is_test = message["target"]["kind"][0] == "test";
-        // Unit tests need no kernel.
+        // Unit tests need no kernel, but the runtime's check its tables of system calls, which differ by architecture.
+        let kind = &message["target"]["kind"][0];
+        let is_test = kind == "test" || (kind == "lib" && package == "runtime" && machine == Machine::Arm64);
         (is_test || message["profile"]["test"] == false).then_some(Program { path, is_test })
     };
     Ok(text.lines().filter_map(program).collect())
@@ -183,7 +177,7 @@ fn early(place: &Path, kernel: &Path) -> Result<PathBuf> {
     if root.exists() {
         fs::remove_dir_all(&root)?;
     }
-    tree(&root)?;
+    tree(&root, kernel)?;
     put(Path::new("testbed/vm/early"), &root.join("init"))?;
     let modules = find(&kernel.join("lib/modules"), |_| true).context("the kernel has no modules")?;
     let drivers = modules.join("kernel/drivers");
@@ -199,14 +193,14 @@ fn early(place: &Path, kernel: &Path) -> Result<PathBuf> {
 }
 
 /// Run the machine to its end and print what it says.
-fn boot(kernel: &Path, early: &Path, disk: &Path, processors: &[&str]) -> Result<()> {
+fn boot(machine: Machine, kernel: &Path, early: &Path, disk: &Path, processors: &[&str]) -> Result<()> {
     let image = find(&kernel.join("boot"), |name| name.starts_with("vmlinuz")).context("no kernel in its package")?;
     let drive = format!("file={},format=raw,if=virtio,cache=unsafe", disk.display());
-    let mut machine = Command::new("qemu-system-x86_64")
+    let mut qemu = Command::new(machine.qemu().0)
         .args(processors)
-        .args(["-cpu", "max", "-m", "4096"])
+        .args(machine.options())
         .args(["-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio", "-net", "none"])
-        .args(["-append", "console=ttyS0 quiet panic=-1", "-drive", &drive])
+        .args(["-m", "4096", "-drive", &drive])
         .arg("-kernel")
         .arg(image)
         .arg("-initrd")
@@ -216,14 +210,14 @@ fn boot(kernel: &Path, early: &Path, disk: &Path, processors: &[&str]) -> Result
         .spawn()
         .context("start QEMU")?;
     let mut last = String::new();
-    for line in BufReader::new(machine.stdout.take().context("QEMU has no output")?).split(b'\n') {
+    for line in BufReader::new(qemu.stdout.take().context("QEMU has no output")?).split(b'\n') {
         let line = String::from_utf8_lossy(&line?).trim_end().to_owned();
         eprintln!("{line}");
         if line.starts_with("vm: ") {
             last = line;
         }
     }
-    machine.wait()?;
+    qemu.wait()?;
     if last == "vm: passed" { Ok(()) } else { bail!("the tests in the machine did not pass") }
 }
 

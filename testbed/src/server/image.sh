@@ -1,13 +1,14 @@
 #!/bin/sh
 # Make the root file system of a stock Debian 13 server in $1, with the packages of Debian's cloud images that matter here.
-# $2 and $3 are its addresses on the second interface. $4 is `debian`, or names the differences to add: `ubuntu` or `bare`.
+# $2 and $3 are its addresses on the second interface. $4 is `debian`, or names the differences: `ubuntu`, `bare` or `arm64`.
 set -eu
 root=$1
 rm -rf "$root" "$root.new"
-more=
+more='' architecture=amd64
+[ "$4" != arm64 ] || architecture=arm64
 [ "$4" != ubuntu ] || more=,git,needrestart,netplan.io,ufw,unattended-upgrades
-mmdebstrap --mode=root --variant=important --format=directory --skip=cleanup/apt/lists \
-  --include=linux-image-cloud-amd64,systemd-sysv,systemd-resolved,libpam-systemd,dbus,udev,apparmor,openssh-server,ca-certificates,curl$more \
+mmdebstrap --mode=root --variant=important --format=directory --skip=cleanup/apt/lists --architectures=$architecture \
+  --include=linux-image-cloud-$architecture,systemd-sysv,systemd-resolved,libpam-systemd,dbus,udev,apparmor,openssh-server,ca-certificates,curl$more \
   trixie "$root.new"
 
 echo server >"$root.new/etc/hostname"
@@ -26,7 +27,7 @@ cp /etc/ssl/certs/ca-certificates.crt "$root.new/etc/ssl/certs/ca-certificates.c
 cp -r /usr/local/share/ca-certificates "$root.new/usr/local/share/"
 
 cd "$root.new"
-if [ "$4" != debian ]; then
+if [ "$4" = ubuntu ] || [ "$4" = bare ]; then
   chroot . dpkg --purge --force-depends debian-archive-keyring
   rm -rf etc/apt/sources.list* var/lib/apt/lists/* etc/os-release
 fi

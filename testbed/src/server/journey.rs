@@ -12,6 +12,7 @@ use super::laptop::{SERVER_V4, SERVER_V6};
 use super::{Laptop, Server, System};
 use crate::{release, say, shell};
 
+mod arm64;
 mod ubuntu;
 
 /// Longest wait for an app, which under emulation includes the start of the host and of Postgres.
@@ -36,6 +37,8 @@ pub struct Options<'a> {
     pub app: Option<&'a Path>,
 }
 
+type Step<'a> = (&'static str, fn(&mut Journey<'a>));
+
 struct Journey<'a> {
     server: &'a mut dyn Server,
     laptop: &'a Laptop,
@@ -48,7 +51,6 @@ struct Journey<'a> {
 /// # Panics
 /// At the first thing that is not as a user expects it, after printing the server's logs.
 pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<'a>) {
-    type Step<'a> = (&'static str, fn(&mut Journey<'a>));
     let steps: [Step<'a>; 21] = [
         ("install the package", Journey::install),
         ("init and start", Journey::start),
@@ -72,6 +74,7 @@ pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<
         ("push the other app", Journey::push_other_app),
         ("purge", Journey::purge),
     ];
+    let steps = if options.system == System::Arm64 { arm64::steps() } else { steps.into() };
     let mut journey = Journey { server, laptop, options, footprint: String::new() };
     for (name, step) in steps {
         let began = os::clock::now();
@@ -374,6 +377,10 @@ impl Journey<'_> {
     fn upgrade_and_roll_back(&mut self) {
         let upgrade = || self.server.sh("slipway upgrade /srv/release-2/forged");
         release::assert_forgeries_are_refused("/srv/release-2", |script| self.server.sh(script), upgrade);
+        let unlisted =
+            "cd $(mktemp -d); cp /srv/release-2/*.deb /srv/release-2/SHA256SUMS* .; sed -i s/.deb$/.dex/ SHA256SUMS
+            trap 'rm -r $PWD' EXIT; slipway upgrade *.deb";
+        assert!(self.server.sh(unlisted).failed().contains("was changed after it was signed"));
         // The app's kill for memory is no reason to refuse.
         for (command, revision) in [("/srv/release-2", "2"), ("--rollback", "1")] {
             assert!(!self.root(&format!("slipway upgrade {command} 2>&1")).contains("warning"));

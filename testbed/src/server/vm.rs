@@ -1,4 +1,4 @@
-//! A server in QEMU, under software emulation: its own kernel, systemd, cgroup v2 only, and 1 GB of memory.
+//! A server in QEMU, under software emulation: its own kernel, systemd, cgroup v2 only, and little memory.
 
 use std::io::Write as _;
 use std::os::unix::net::UnixStream;
@@ -18,8 +18,6 @@ use crate::shell::{self, Output, sh};
 
 /// Time for a shutdown and the next boot.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(900);
-
-const MEMORY_MIB: &str = "1024";
 
 /// The layers that Python apps and Postgres use. Making one in the guest takes many minutes.
 /// A system without Debian's tools makes the last one there all the same, to show that it can.
@@ -54,8 +52,13 @@ impl<'a> Vm<'a> {
             .ok();
         }
         super::stage_releases(binary, &root.join("srv"));
-        say("downloading the package's dependencies and making stack layers, outside the guest");
-        fill_caches(&root, system);
+        if system == System::Arm64 {
+            // A host does not run under the emulation of single programs, so the guest makes all its layers.
+            std::fs::create_dir_all(root.join("srv/stack")).unwrap();
+        } else {
+            say("downloading the package's dependencies and making stack layers, outside the guest");
+            fill_caches(&root, system);
+        }
         std::fs::create_dir_all(root.join("root/.ssh")).unwrap();
         let _ = std::fs::copy(laptop.path(".ssh/id_ed25519.pub"), root.join("root/.ssh/authorized_keys")).unwrap();
         let disk = dir.join("disk");
@@ -68,7 +71,7 @@ impl<'a> Vm<'a> {
         say("booting");
         let _ = laptop.sh(&format!("ip tuntap add {CABLE} mode tap")).ok();
         laptop.take_addresses();
-        let vm = Vm { laptop, dir: dir.to_owned(), qemu: start_qemu(dir, laptop) };
+        let vm = Vm { laptop, dir: dir.to_owned(), qemu: start_qemu(dir, system, laptop) };
         vm.wait_for_boot("");
         vm
     }
@@ -92,7 +95,7 @@ impl<'a> Vm<'a> {
 fn fill_caches(root: &Path, system: System) {
     let container = Container::boot(root, &root.join("srv"), Init::Shell);
     let install = match system {
-        System::Debian => {
+        System::Debian | System::Arm64 => {
             "apt-get update; apt-get install --yes --no-install-recommends /srv/release-1/*.deb
             cp -a /var/cache/apt/archives /srv/archives; cp -a /var/lib/apt/lists /srv/archives/lists"
         }
@@ -121,10 +124,15 @@ fn fill_caches(root: &Path, system: System) {
 }
 
 /// QEMU runs in the laptop's network namespace: the cable is a tap device there, and its own NAT leads to the package mirrors.
-fn start_qemu(dir: &Path, laptop: &Laptop) -> Child {
+fn start_qemu(dir: &Path, system: System, laptop: &Laptop) -> Child {
     std::fs::write(dir.join("resolv.conf"), format!("nameserver {RESOLVER}\n")).unwrap();
+    let (machine, console) = match system {
+        // The processor of Graviton2 and Ampere Altra.
+        System::Arm64 => ("-machine virt -cpu neoverse-n1 -m 2048", "ttyAMA0"),
+        _ => ("-cpu max -m 1024", "ttyS0"),
+    };
     let options = format!(
-        "-accel tcg,thread=multi -smp 2 -cpu max -m {MEMORY_MIB} -nodefaults -display none -serial file:console.log
+        "-accel tcg,thread=multi -smp 2 {machine} -nodefaults -display none -serial file:console.log
         -monitor unix:monitor.sock,server,nowait -kernel root/vmlinuz -initrd root/initrd.img -device virtio-rng-pci
         -drive file=disk,format=raw,if=virtio,cache=unsafe
         -netdev user,id=public,ipv6=off -device virtio-net-pci,netdev=public,mac=52:54:00:00:00:01,romfile=
@@ -135,10 +143,10 @@ fn start_qemu(dir: &Path, laptop: &Laptop) -> Child {
         "--mount",
         "sh",
         "-ec",
-        r#"mount --bind resolv.conf /etc/resolv.conf; exec qemu-system-x86_64 "$@""#,
-        "qemu",
+        r#"mount --bind resolv.conf /etc/resolv.conf; exec "$0" "$@""#,
+        system.programs()[0].0,
     ]);
-    command.args(options.split_whitespace()).args(["-append", "root=/dev/vda ro console=ttyS0"]);
+    command.args(options.split_whitespace()).args(["-append", &format!("root=/dev/vda ro console={console}")]);
     command.current_dir(dir).stdin(Stdio::null()).spawn().unwrap()
 }
 

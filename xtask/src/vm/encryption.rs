@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use super::{boot, disk, do_it, early, put};
+use super::{Machine, boot, disk, do_it, early, put};
 
 /// The programs of the test bed, of a host and of the scenario.
 const PACKAGES: &str = "busybox-static,iproute2,nftables,slirp4netns,openssh-client,procps,mmdebstrap,tcpdump,iperf3,\
@@ -32,7 +32,7 @@ pub(super) fn run(place: &Path, kernel: &Path, parts: &[String]) -> Result<()> {
         do_it(Command::new("strip").arg("-o").arg(root.join("usr/bin").join(name)).arg(program))?;
     }
     fs::write(root.join("tests"), format!("SLIPWAY_BIN=/usr/bin/slipway testbed encryption {}\n", parts.join(" ")))?;
-    boot(kernel, &early(place, kernel)?, &disk(place, &root)?, &PROCESSORS)
+    boot(Machine::Amd64, kernel, &early(place, kernel)?, &disk(place, &root)?, &PROCESSORS)
 }
 
 fn build_testbed() -> Result<PathBuf> {

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::{boot, disk, do_it, early, put};
+use super::{Machine, boot, disk, do_it, early, put};
 
 const PACKAGES: &str = "busybox-static,crun,gcc,libc6-dev,golang-github-containers-common";
 
@@ -30,5 +30,5 @@ pub(super) fn run(place: &Path, kernel: &Path) -> Result<()> {
     let controllers = "echo +cpu +cpuset +io +memory +pids >/sys/fs/cgroup/cgroup.subtree_control";
     fs::write(root.join("tests"), format!("{controllers}\nSLIPWAY_BIN=/usr/bin/slipway bench runtime 30 --serial\n"))?;
     // The guest's clock advances by a nanosecond per instruction, so the cost of emulation is not measured.
-    boot(kernel, &early(place, kernel)?, &disk(place, &root)?, &["-accel", "tcg", "-icount", "shift=0"])
+    boot(Machine::Amd64, kernel, &early(place, kernel)?, &disk(place, &root)?, &["-accel", "tcg", "-icount", "shift=0"])
 }
