@@ -66,6 +66,8 @@ pub struct Options {
     pub number: Option<u8>,
     /// The binary of an earlier release, which it runs until [`Cluster::upgrade`].
     pub earlier_release: Option<PathBuf>,
+    /// The operator's variables, which the daemon gets.
+    pub env: &'static [(&'static str, &'static str)],
 }
 
 /// What is left of a host when its power comes back.
@@ -332,6 +334,7 @@ impl Cluster {
     pub fn boot_at(&mut self, clock_off: i64) {
         let log = File::options().create(true).append(true).open(self.path("host.log")).unwrap();
         let mut command = self.command(&self.binary());
+        command.envs(self.options.env.iter().copied());
         command.arg("host").stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         if clock_off != 0 {
             command.env("SLIPWAY_TEST_CLOCK_OFF", clock_off.to_string());

@@ -171,7 +171,7 @@ pub(crate) fn layers_here(controller: &Client, artifact: &Artifact) -> Result<Ve
     let query = [("distribution", Distribution::of(&artifact.meta).as_str())];
     let mut layers = Vec::new();
     for name in names.split(',').filter(|name| !name.is_empty()) {
-        layers.push(layer(controller, name, &query)?.digest);
+        layers.push(layer(controller, name, &query)?.digest_as(name)?);
     }
     layers.extend(artifact.own_layers().iter().cloned());
     Ok(layers)

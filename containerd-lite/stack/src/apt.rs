@@ -49,6 +49,10 @@ impl System {
         }
     }
 
+    pub(super) fn is_debian(&self) -> bool {
+        self.id == "debian"
+    }
+
     /// As manifests have it.
     pub(super) fn name(&self) -> String {
         format!("{} {} {}", self.id, self.codename, std::env::consts::ARCH)

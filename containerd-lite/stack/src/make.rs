@@ -61,25 +61,45 @@ pub(super) fn ensure(
     layer: &Layer,
     progress: &mut dyn FnMut(&str),
 ) -> Result<StackLayer, StackError> {
-    if let Layer::Postgres(_) | Layer::Named(LayerName::Tools | LayerName::Restic) = layer {
-        return one(&StackOptions { distribution: Distribution::CURRENT, ..options.clone() }, layer, &[], progress);
+    // Runtimes, servers and the hosts' own tools are the same for every distribution.
+    let current = &StackOptions { distribution: Distribution::CURRENT, ..options.clone() };
+    match layer {
+        Layer::Runtime(runtime) if runtime.series() != *runtime => {
+            or_substitute(current, layer, &Layer::Runtime(runtime.series()), progress)
+        }
+        Layer::Postgres(server) if !server.has_postgis => {
+            let made = or_substitute(current, layer, &LayerName::Postgres.into(), progress)?;
+            if made.name != *layer {
+                let (major, cpu) = (server.major, std::env::consts::ARCH);
+                progress(&format!(
+                    "warning: conda-forge has no PostgreSQL {major} for {cpu}; Debian's server is available, without pgvector and PostGIS"
+                ));
+            }
+            Ok(made)
+        }
+        Layer::Runtime(_) | Layer::Postgres(_) | Layer::Named(LayerName::Tools | LayerName::Restic) => {
+            one(current, layer, &[], progress)
+        }
+        Layer::Named(_) | Layer::Packages(_) => one(options, layer, &chain(options, layer.on(), progress)?, progress),
     }
-    let Layer::Runtime(runtime) = layer else {
-        let on = chain(options, layer.on(), progress)?;
-        return one(options, layer, &on, progress);
-    };
-    // A runtime is the same for every distribution.
-    let options = &StackOptions { distribution: Distribution::CURRENT, ..options.clone() };
-    let series = runtime.series();
-    // Remembers for this generation that the channel lacks the exact version.
-    let marker = options.dir.join(format!("missing-{runtime}-{}", options.generation));
+}
+
+/// Ensure a layer from conda-forge, or `substitute` if the channel lacks it.
+fn or_substitute(
+    options: &StackOptions,
+    layer: &Layer,
+    substitute: &Layer,
+    progress: &mut dyn FnMut(&str),
+) -> Result<StackLayer, StackError> {
+    // Remembers the channel's answer for this generation.
+    let marker = options.dir.join(format!("missing-{layer}-{}", options.generation));
     if !marker.exists() {
         match one(options, layer, &[], progress) {
-            Err(StackError::Version { .. }) if series != *runtime => {}
+            Err(StackError::Version { .. } | StackError::Packages(_)) => {}
             other => return other,
         }
     }
-    let made = one(options, &Layer::Runtime(series), &[], progress)?;
+    let made = ensure(options, substitute, progress)?;
     os::file::replace(&marker, b"", 0o644, Durability::Atomic).map_err(|error| kept(error, &marker))?;
     Ok(made)
 }

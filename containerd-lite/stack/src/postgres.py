@@ -65,7 +65,8 @@ async def install(request: dict[str, Any]) -> list[Any]:
     gateway = rattler.Gateway(cache_dir=runtimes.CACHE / "index")
     required = ["postgis"] if request["postgis"] else []
     # pgvector has no build for some versions on arm64.
-    for extensions in (["pgvector", *required], required):
+    fallback = [required] if platform.machine() == "aarch64" else []
+    for extensions in (["pgvector", *required], *fallback):
         specs = [f"postgresql {request['major']}.*", *extensions]
         try:
             solved = await rattler.solve([channel], specs, gateway=gateway, virtual_packages=rattler.VirtualPackage.detect())

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use host_types::stack::{Distribution, LayerName};
 
+use super::apt::System;
 use super::error::StackError;
 use super::{StackOptions, clients, make, manifest};
 
@@ -38,13 +39,14 @@ impl Tools {
     /// The host's own if they can verify Debian 13, which saves a download and suits mirrors that only the host's apt can read.
     pub(super) fn choose(options: &StackOptions, progress: &mut dyn FnMut(&str)) -> Result<Tools, StackError> {
         need(&HOST_PROGRAMS)?;
-        if options.distribution == Distribution::Host {
-            return need(&OWN_TOOLS).map(|()| Tools::Host);
+        let has_keys = options.distribution == Distribution::Host
+            || options.keyrings_dir.join("debian-archive-trixie-stable.gpg").exists();
+        match need(&OWN_TOOLS) {
+            Ok(()) if has_keys => Ok(Tools::Host),
+            // The layer has only Debian's keys.
+            Err(missing) if !System::of(options)?.is_debian() => Err(missing),
+            _ => make::ensure(options, &LayerName::Tools.into(), progress).map(|layer| Tools::Layer(layer.dir)),
         }
-        if options.keyrings_dir.join("debian-archive-trixie-stable.gpg").exists() && need(&OWN_TOOLS).is_ok() {
-            return Ok(Tools::Host);
-        }
-        make::ensure(options, &LayerName::Tools.into(), progress).map(|layer| Tools::Layer(layer.dir))
     }
 
     /// A command whose processes and mounts do not outlive this thread, however the thread ends.

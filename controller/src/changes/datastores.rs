@@ -172,15 +172,20 @@ fn create(
     extend: &dyn Fn(Change) -> Result<Change, ApiError>,
 ) -> Result<Datastore, ApiError> {
     let store = &controller.store;
-    let Draft { new, app, wanted, env, memory, parent } = draft;
-    let id = &wanted.app;
+    let Draft { new, app, mut wanted, env, memory, parent } = draft;
     fork::back_up_source(controller, &wanted)?;
     let members = wanted.members;
     let artifacts = match parent {
         // The version that can read its backups.
         Some(parent) => controller.artifacts(&parent)?,
-        None => release::programs(controller, wanted.kind, &new)?,
+        None => {
+            let programs = release::programs(controller, wanted.kind, &new)?;
+            // Debian's server may have taken the place of the default version.
+            wanted.postgres.version = wanted.postgres.version.and(programs.last().and_then(release::major));
+            programs
+        }
     };
+    let id = &wanted.app;
     let mut first = release::first(&app, env, memory, &artifacts);
     secrets::seal(controller, &app, &mut first, None)?;
     let app = App { release: Some(first.id.clone()), ..app };

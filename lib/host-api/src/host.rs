@@ -239,6 +239,19 @@ pub struct StackLayer {
     pub system: String,
 }
 
+impl StackLayer {
+    /// Its digest, for data that was written with the layer `asked`.
+    ///
+    /// # Errors
+    /// If it is Debian's PostgreSQL, which a host builds in place of a server that it cannot get.
+    pub fn digest_as(self, asked: &str) -> Result<Digest, ApiError> {
+        match Layer::parse(asked) {
+            Some(Layer::Postgres(server)) if self.name != Layer::Postgres(server) => Err(server.unavailable()),
+            _ => Ok(self.digest),
+        }
+    }
+}
+
 /// The host's settings for build jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -320,3 +320,33 @@ fn cluster_postgres_changes_its_size_version_and_extensions_in_place() {
         ],
     );
 }
+
+/// As on arm64 behind a mirror that has only some of conda-forge.
+#[test]
+fn cluster_postgres_comes_from_debian_where_conda_forge_has_none() {
+    let host = &Cluster::start(Options { env: &[("CONDA_MIRROR", "http://127.0.0.1:8700")], ..Options::default() });
+    host.load_layers(&["pgbouncer", "postgres"]);
+    let channel = host.path("channel");
+    for platform in ["linux-64", "linux-aarch64", "noarch"] {
+        std::fs::create_dir_all(channel.join(platform)).unwrap();
+        std::fs::write(channel.join(platform).join("repodata.json"), r#"{"packages": {}, "packages.conda": {}}"#)
+            .unwrap();
+    }
+    let _mirror =
+        host.hold(&["python3", "-m", "http.server", "-b", "127.0.0.1", "-d", channel.to_str().unwrap(), "8700"]);
+    testkit::wait_until("the mirror", PATIENCE, || {
+        (host.inside("curl", &["-sf", "--noproxy", "*", "127.0.0.1:8700"]).code == 0).then_some(())
+    });
+    let _ = host.slipway(&["create", "shop", "--no-remote"]).ok();
+    let add = |flags: &[&str]| host.slipway(&[&["--app", "shop", "resource", "add", "postgres"], flags].concat());
+
+    has(&add(&["--version", "18"]).failed(), "Debian's server has version 17");
+    let added = add(&[]);
+    has(&added.stderr, "warning: conda-forge has no PostgreSQL 18");
+    let _ = added.ok();
+    let shop = Database::of(host, "shop", "DATABASE_URL");
+    has(&shop.pg(host, &["psql", "--", "-c", "select version()"]).ok(), "PostgreSQL 17.");
+    has(&shop.pg(host, &["upgrade", "--version", "18"]).failed(), "Debian's server has version 17");
+    has(&shop.pg(host, &["set", "postgis=on"]).failed(), "postgis");
+    let _ = shop.pg(host, &["backups", "create"]).ok();
+}

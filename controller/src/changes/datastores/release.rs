@@ -33,8 +33,20 @@ pub(crate) fn stack(
     names: &[Layer],
     distribution: Distribution,
 ) -> Result<Artifact, ApiError> {
+    let artifact = nearest_stack(controller, names, distribution)?;
+    match (names.last(), major(&artifact)) {
+        (Some(Layer::Postgres(server)), Some(found)) if found != server.major => {
+            Err(server.unavailable().hint(format!("Debian's server has version {found}")))
+        }
+        _ => Ok(artifact),
+    }
+}
+
+/// As [`stack`], with Debian's PostgreSQL server, of whichever version, in place of one that conda-forge lacks.
+fn nearest_stack(controller: &Controller, names: &[Layer], distribution: Distribution) -> Result<Artifact, ApiError> {
     let generation = stack_generation(&controller.store)?;
     let mut layers = Vec::new();
+    let mut made_names = Vec::new();
     let mut major = None;
     for name in names {
         let mut made = None;
@@ -47,14 +59,15 @@ pub(crate) fn stack(
         })?;
         let made = made
             .ok_or_else(|| ApiError::retryable(Code::Unavailable, format!("the stack layer {name} was not built")))?;
-        major = match name {
+        major = match made.name {
             Layer::Postgres(server) => Some(server.major),
             _ => major.or(made.packages.keys().find_map(|name| name.strip_prefix("postgresql-")?.parse().ok())),
         };
         layers.push(made.digest);
+        made_names.push(if matches!(name, Layer::Postgres(_)) { made.name } else { name.clone() });
     }
     let meta = [
-        (META_LAYERS.to_owned(), Layer::join(names)),
+        (META_LAYERS.to_owned(), Layer::join(&made_names)),
         (META_DATASTORE.to_owned(), major.map(|major| major.to_string()).unwrap_or_default()),
         (META_DISTRIBUTION.to_owned(), distribution.as_str().to_owned()),
     ]
@@ -80,7 +93,12 @@ pub(super) fn programs(controller: &Controller, kind: Kind, new: &NewDatastore) 
     let mut artifacts = Vec::new();
     // A backup from elsewhere may be of the version that the host's distribution has.
     if kind == Kind::Postgres && new.fork_url.is_some() && new.version.is_none() {
-        artifacts.push(stack(controller, &[LayerName::Run.into(), kind.layer().into()], Distribution::Host)?);
+        match stack(controller, &[LayerName::Run.into(), kind.layer().into()], Distribution::Host) {
+            Ok(artifact) => artifacts.push(artifact),
+            Err(error) if error.retryable => return Err(error),
+            // Only a Debian host can build it.
+            Err(error) => log::warn!(error:% = error; "the new database has no server of the host's distribution"),
+        }
     }
     for names in new.layers(kind)? {
         // The distribution's build of an old version has ICU and LZ4, which its backups may need.
@@ -88,7 +106,8 @@ pub(super) fn programs(controller: &Controller, kind: Kind, new: &NewDatastore) 
             server.major < 17 && !server.has_postgis && artifacts.iter().any(|one| major(one) == Some(server.major))
         };
         if !matches!(names.last(), Some(Layer::Postgres(server)) if is_covered(*server)) {
-            update(&mut artifacts, stack(controller, &names, Distribution::CURRENT)?);
+            let make = if new.version.is_some() { stack } else { nearest_stack };
+            update(&mut artifacts, make(controller, &names, Distribution::CURRENT)?);
         }
     }
     Ok(artifacts)
@@ -100,7 +119,7 @@ fn layer_names(artifact: &Artifact) -> Vec<Layer> {
 }
 
 /// The major version of the programs in a stack artifact.
-fn major(artifact: &Artifact) -> Option<u32> {
+pub(super) fn major(artifact: &Artifact) -> Option<u32> {
     artifact.meta.get(META_DATASTORE)?.parse().ok()
 }
 
@@ -118,6 +137,9 @@ pub(crate) fn latest(controller: &Controller, artifacts: &[Artifact]) -> Result<
     let mut newer = Vec::new();
     for (index, old) in stacks.iter().enumerate() {
         let new = stack(controller, &layer_names(old), Distribution::of(&old.meta))?;
+        if let Some(lost) = server(old).filter(|_| server(&new).is_none()) {
+            return Err(lost.unavailable());
+        }
         // The host's distribution may have moved on to a major version that an upper artifact provides.
         if major(&new) == major(old) || index + 1 == stacks.len() {
             newer.push(new);

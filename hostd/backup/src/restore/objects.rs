@@ -227,7 +227,7 @@ impl Target<'_> {
         {
             match progress? {
                 StackProgress::Step(_) => self.task.step(&format!("Building the stack layer {name}"))?,
-                StackProgress::Ready(layer) => return Ok(layer.digest),
+                StackProgress::Ready(layer) => return layer.digest_as(name),
             }
         }
         Err(transient(format!("the stack layer {name} was not built")))

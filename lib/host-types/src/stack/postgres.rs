@@ -4,7 +4,7 @@ use alloc::format;
 use core::fmt;
 use core::ops::RangeInclusive;
 
-use crate::ApiError;
+use crate::{ApiError, Fault};
 
 /// A PostgreSQL server with its extensions, written as `postgresql-18`, or `postgis-18` with PostGIS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +32,13 @@ impl PostgresServer {
             let (oldest, newest) = PostgresServer::MAJORS.into_inner();
             ApiError::invalid("version", &format!("must be a major version from {oldest} to {newest}, not {text:.20}"))
         })
+    }
+
+    /// The error for a server that the hosts cannot get.
+    #[must_use]
+    pub fn unavailable(self) -> ApiError {
+        Fault::PackageUnavailable
+            .error(format!("conda-forge has no PostgreSQL {} for the hosts' architecture", self.major))
     }
 
     /// The server of this layer name.
