@@ -114,3 +114,18 @@ fn mirror_without_debians_signature_is_refused() {
     assert!(mirror.unwrap().join().unwrap()[0].starts_with("GET /debian/dists/trixie/InRelease "));
     assert!(all(&options).is_empty());
 }
+
+#[test]
+fn every_source_of_a_debian_host_is_tried_as_its_mirror() {
+    let dir = TempDir::new("stack");
+    let options = foreign_host(&dir);
+    fs::write(&options.os_release, "ID=debian\nVERSION_CODENAME=trixie\n").unwrap();
+    // Nothing listens on a port that was just closed.
+    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let sources =
+        format!("deb http://127.0.0.1:{port}/vendor trixie main\ndeb http://127.0.0.2:{port}/debian trixie main\n");
+    fs::create_dir_all(&options.apt_dir).unwrap();
+    fs::write(options.apt_dir.join("sources.list"), sources).unwrap();
+    let error = ensure(&options, &LayerName::Restic.into(), &mut |_| ()).unwrap_err().to_string();
+    assert!(error.contains("127.0.0.1") && error.contains("and so is 127.0.0.2"), "{error}");
+}

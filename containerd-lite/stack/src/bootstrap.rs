@@ -45,8 +45,7 @@ pub(super) fn unpack(
     steps: &mut Steps<'_>,
 ) -> Result<String, StackError> {
     steps.report("fetching Debian's packages");
-    let mirror = Mirror::of(apt)?;
-    let index = mirror.index(&apt.system.codename)?;
+    let (mirror, index) = find_mirror(apt)?;
     let packages =
         index.closure(recipe.unpacked, recipe.bare).map_err(|name| mirror.error(format!("it lacks {name}")))?;
     fs::create_dir_all(root).map_err(at("create", root))?;
@@ -63,13 +62,28 @@ pub(super) fn unpack(
     Ok(packages.iter().flat_map(|package| [package.name, " ", package.version, "\n"]).collect())
 }
 
+/// The first source whose list Debian has signed. A host's other repositories often have the same suite.
+fn find_mirror(apt: &Apt<'_>) -> Result<(Mirror, Index), StackError> {
+    let codename = &apt.system.codename;
+    let mut failures = Vec::new();
+    for source in apt.sources()?.iter().filter(|source| source.suite == *codename) {
+        match Mirror::of(apt, &source.uri).and_then(|mirror| mirror.index(codename).map(|index| (mirror, index))) {
+            Ok(found) => return Ok(found),
+            Err(StackError::Download { mirror, why }) => failures.push((mirror, why)),
+            Err(error) => return Err(error),
+        }
+    }
+    let mut failures = failures.into_iter();
+    let (mirror, why) = failures.next().ok_or(StackError::NoMirror)?;
+    let why = failures.fold(why, |all, (other, why)| format!("{all}; and so is {other}: {why}"));
+    Err(StackError::Download { mirror, why })
+}
+
 impl Mirror {
-    fn of(apt: &Apt<'_>) -> Result<Mirror, StackError> {
-        let is_main = |source: &sources::Source| source.suite == apt.system.codename;
-        let uri = apt.sources()?.into_iter().find(is_main).ok_or(StackError::NoMirror)?.uri;
+    fn of(apt: &Apt<'_>, uri: &str) -> Result<Mirror, StackError> {
         // Debian's cloud images keep their mirrors in a list.
         let list = uri.strip_prefix("mirror+file:").and_then(|path| fs::read_to_string(path).ok());
-        let url = list.as_deref().and_then(sources::first_mirror).unwrap_or(&uri).trim_end_matches('/').to_owned();
+        let url = list.as_deref().and_then(sources::first_mirror).unwrap_or(uri).trim_end_matches('/').to_owned();
         let of_apt = super::apt::host_settings();
         let proxy = outbound::ProxySettings::read(|name| {
             apt.options.operator_env.get(name).cloned().or_else(|| sources::proxy(&of_apt, name))
