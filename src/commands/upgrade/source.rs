@@ -66,8 +66,9 @@ impl Source {
         let is_listed = source.file.as_ref().is_none_or(|file| source.checksums.contains_key(file));
         let doubt = match trust {
             Trust::Digest(_) => None,
-            Trust::Keys(keys) if is_listed => source.check_signature(keys)?,
-            Trust::Keys(_) => Some("has no signature"),
+            Trust::Keys(_) if source.listing.is_empty() && !is_listed => Some("has no signature"),
+            // A change of the checksums may be the reason that they do not list the file.
+            Trust::Keys(keys) => source.check_signature(keys)?.or((!is_listed).then_some("has no signature")),
             Trust::Anyone => Some("was not checked for a signature"),
         };
         if let Some(doubt) = doubt {
