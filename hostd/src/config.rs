@@ -19,6 +19,9 @@ pub const CONFIG_PATH: &str = "/etc/slipway/host.json";
 /// Default HTTPS port of a new cluster.
 pub const HTTPS_PORT: u16 = 443;
 
+/// The default data directory.
+pub const DATA_DIR: &str = "/var/lib/slipway";
+
 /// The contents of the file. Every field is optional, so that later versions can add more.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -137,7 +140,7 @@ impl Raw {
         self.cluster.get_or_insert_with(os::entropy::uuid);
         self.host.get_or_insert_with(|| host_name().unwrap_or_else(|| "host1".to_owned()));
         self.domain.get_or_insert_with(|| "slipway.localhost".to_owned());
-        self.data_dir.get_or_insert_with(|| PathBuf::from("/var/lib/slipway"));
+        self.data_dir.get_or_insert_with(|| PathBuf::from(DATA_DIR));
         self.run_dir.get_or_insert_with(|| PathBuf::from(api::paths::RUN_DIR));
         self.http_port.get_or_insert(80);
         self.ssh_port.get_or_insert(2222);

@@ -114,8 +114,11 @@ pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
     let file = context.config_file();
     let existing = config::read(&file)?;
     let fresh = existing.cluster.is_none();
-    let restore =
-        args.restore.as_deref().map(|url| Restore::inspect(url, &args.restore_options, &existing)).transpose()?;
+    let restore = args
+        .restore
+        .as_deref()
+        .map(|url| Restore::inspect(url, &args.restore_options, &existing, args.data_dir.as_deref()))
+        .transpose()?;
     // `domain set` changes it in the store, and not in the configuration.
     let current_domain =
         if fresh { None } else { context.front().ok().map(|front| front.domain).or(existing.domain.clone()) };

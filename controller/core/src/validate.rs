@@ -22,7 +22,7 @@ use crate::limits::{
     PROCESS_TYPES_MAX, SCRATCH_BYTES_MIN, STOP_MS_MAX, TAGS_MAX, USER_MAX, VOLUME_NAME_BYTES_MAX, VOLUMES_MAX,
 };
 
-pub use network::{app_network, network_policy};
+pub use network::{app_network, network_policy, restorable_exceptions};
 pub use provider::{ProviderAddress, provider_name, provider_url};
 pub use rollout::rollout;
 pub use route::{domain, path};

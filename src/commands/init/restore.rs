@@ -1,5 +1,7 @@
 //! `init --restore`: a new cluster with the identity of a backup, into which that backup is then restored.
 
+use std::path::Path;
+
 use anyhow::{Result, bail};
 use api::cell::HOSTS;
 use api::controller::{BackupDestination, RestoreChoice};
@@ -7,7 +9,7 @@ use backup::Inspected;
 use cli::Context;
 use cli::cluster::backups::{self, RestoreOptions};
 use cli::support::term;
-use hostd::config::{Config, PORT, Raw};
+use hostd::config::{Config, DATA_DIR, PORT, Raw};
 use os::clock::WallTime;
 use store_client::StoreClient;
 use types::Fault;
@@ -25,9 +27,17 @@ pub(super) struct Restore {
 
 impl Restore {
     /// Choose the backup and read its identity. Nothing is changed on this machine.
-    pub(super) fn inspect(url: &str, options: &RestoreOptions, existing: &Raw) -> Result<Restore> {
+    pub(super) fn inspect(
+        url: &str,
+        options: &RestoreOptions,
+        existing: &Raw,
+        data_dir: Option<&Path>,
+    ) -> Result<Restore> {
         let (destination, choice) = options.read(url)?;
-        let dir = std::env::temp_dir().join(format!("slipway-restore-{}", os::entropy::uuid()));
+        // restic runs from there, which `/tmp` may forbid.
+        let data_dir = data_dir.or(existing.data_dir.as_deref()).unwrap_or(Path::new(DATA_DIR));
+        let place = data_dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("/"));
+        let dir = place.join(format!(".slipway-restore-{}", os::entropy::uuid()));
         let backup = backup::inspect(destination.clone(), &choice, &dir);
         let _ = std::fs::remove_dir_all(&dir);
         let backup = backup?;

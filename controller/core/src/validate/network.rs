@@ -38,6 +38,13 @@ pub fn app_network(network: &AppNetwork, reserved: &[u16]) -> Result<AppNetwork,
     })
 }
 
+/// The exceptions of a backup, without those for clouds' services. Earlier versions accepted some, and hosts ignore them.
+#[must_use]
+pub fn restorable_exceptions(allow: &[String]) -> Vec<String> {
+    let is_closed = |to: Destination| types::network::is_cloud_service(to.address, to.port);
+    allow.iter().filter(|text| !text.parse().is_ok_and(is_closed)).cloned().collect()
+}
+
 fn destination(text: &str) -> Result<String, &'static str> {
     Ok(text.parse::<Destination>()?.to_string())
 }

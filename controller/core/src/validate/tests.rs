@@ -111,3 +111,11 @@ fn provider_is_a_service_and_never_an_address() {
     }
     assert!(provider_name("pg-1").is_ok() && provider_name("a/b").is_err() && provider_name("").is_err());
 }
+
+#[test]
+fn backup_with_an_exception_for_a_cloud_service_is_restored_without_it() {
+    let of = |allow| types::network::AppNetwork { allow, host_ports: vec![] };
+    let allow = ["100.100.100.200", "10.0.0.0/8", "168.63.129.16:80", "168.63.129.16:53"].map(String::from);
+    assert!(app_network(&of(allow.to_vec()), &[]).is_err());
+    assert_eq!(app_network(&of(restorable_exceptions(&allow)), &[]).unwrap().allow, ["10.0.0.0/8", "168.63.129.16:53"]);
+}

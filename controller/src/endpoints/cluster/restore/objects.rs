@@ -212,7 +212,8 @@ impl Target<'_> {
     }
 
     fn network(&self, policy: &NetworkPolicy) -> Result<Restored, ApiError> {
-        let policy = validate::network_policy(policy)?;
+        let allow = validate::restorable_exceptions(&policy.allow);
+        let policy = validate::network_policy(&NetworkPolicy { allow, ..policy.clone() })?;
         let step = || match NETWORK.get(&self.controller.store, &[LATEST])? {
             None => whole(network::put_policy(&policy)),
             Some(row) if row.value == policy => whole(Change::new()),
@@ -223,7 +224,8 @@ impl Target<'_> {
 
     /// Hosts never open the cluster's own ports, so those need no check here.
     fn app_network(&self, app: &AppId, access: &AppNetwork) -> Result<Restored, ApiError> {
-        let access = validate::app_network(access, &[])?;
+        let allow = validate::restorable_exceptions(&access.allow);
+        let access = validate::app_network(&AppNetwork { allow, ..access.clone() }, &[])?;
         self.if_absent(&APP_NETWORKS, &[app.as_str()], || whole(network::put_of_app(&self.owner(app)?, &access)))
     }
 
