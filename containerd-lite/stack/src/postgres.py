@@ -61,6 +61,7 @@ def needed(solved: list[Any], roots: list[str]) -> list[Any]:
 async def install(request: dict[str, Any]) -> list[Any]:
     """Install the newest release of the major version that the extensions allow, and return its packages."""
     rattler = runtimes.load_client()
+    unsolvable = importlib.import_module("rattler.exceptions").SolverError
     channel = request["mirror"] or runtimes.CHANNEL
     gateway = rattler.Gateway(cache_dir=runtimes.CACHE / "index")
     required = ["postgis"] if request["postgis"] else []
@@ -71,7 +72,7 @@ async def install(request: dict[str, Any]) -> list[Any]:
         try:
             solved = await rattler.solve([channel], specs, gateway=gateway, virtual_packages=rattler.VirtualPackage.detect())
             break
-        except rattler.exceptions.SolverError as error:
+        except unsolvable as error:
             sys.stderr.write(f"{error}\n")
     else:
         wanted = " with ".join([f"PostgreSQL {request['major']}", *required])
