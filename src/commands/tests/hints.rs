@@ -21,7 +21,7 @@ const EXPANSIONS: [(&str, &str); 4] = [
 ];
 
 /// The values that are tried for a placeholder such as `NAME` or `{kind}`.
-const VALUES: [&str; 14] = [
+const VALUES: [&str; 15] = [
     "web",
     "1",
     "a=1",
@@ -36,6 +36,7 @@ const VALUES: [&str; 14] = [
     "10.0.0.1:7400",
     "10.0.0.0/8",
     "2030-01-01T00:00:00Z",
+    "192.0.2.1",
 ];
 
 /// The end of a command that is not in backquotes.
