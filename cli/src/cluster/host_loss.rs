@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use types::host_loss::{AppLoss, HostLossReport};
+use types::host_loss::{AppLoss, HostLossReport, LossRisk};
 
 use crate::support::term;
 
@@ -36,11 +36,13 @@ pub(crate) fn print_apps(apps: &[AppLoss]) {
 
 /// Parts that one command improves share a line.
 fn print_risks(loss: &AppLoss, indent: usize) {
+    let name = |risk: &LossRisk| match risk.host == loss.host {
+        true => risk.part.clone(),
+        false => format!("{} on {}", risk.part, risk.host),
+    };
     for (at, risk) in loss.risks.iter().enumerate() {
         if loss.risks[..at].iter().all(|earlier| earlier.command != risk.command) {
-            let parts = Vec::from_iter(
-                loss.risks.iter().filter(|other| other.command == risk.command).map(|other| other.part.as_str()),
-            );
+            let parts = Vec::from_iter(loss.risks.iter().filter(|other| other.command == risk.command).map(name));
             term::out(&format!("{:indent$}for {}: {}", "", parts.join(", "), risk.command));
         }
     }

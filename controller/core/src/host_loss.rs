@@ -27,10 +27,20 @@ const BACK_UP: &str = "slipway backups setup URL";
 pub struct Cluster {
     /// The number of hosts.
     pub hosts: usize,
+    /// Those of them that are down already.
+    pub absent: Vec<HostId>,
     /// The hosts that vote in the store. An external store has none.
     pub voters: Vec<HostId>,
     /// The interval of scheduled backups in seconds, if they are on.
     pub backup_s: Option<u64>,
+}
+
+impl Cluster {
+    /// Whether the store still has a quorum after the loss of this host.
+    fn has_quorum_without(&self, host: &HostId) -> bool {
+        let left = self.voters.iter().filter(|voter| *voter != host && !self.absent.contains(voter)).count();
+        self.hosts > 1 && (self.voters.is_empty() || 2 * left > self.voters.len())
+    }
 }
 
 /// Something of an app that lives on hosts.
@@ -44,6 +54,8 @@ pub struct Part {
     pub timeout_s: u32,
     /// Its kind.
     pub kind: PartKind,
+    /// Whether the app needs it to serve. A volume that no process mounts has only its data to lose.
+    pub is_in_use: bool,
 }
 
 /// The kinds of parts.
@@ -74,7 +86,7 @@ pub struct StandbyCopy {
 /// The cost to one part of losing one of its hosts, and the arguments of the command that lowers it.
 fn cost(cluster: &Cluster, part: &Part, host: &HostId) -> (LossCost, Option<String>) {
     let name = &part.name;
-    let left = part.hosts.iter().filter(|other| *other != host).count();
+    let left = part.hosts.iter().filter(|other| *other != host && !cluster.absent.contains(other)).count();
     let recovery_s = u64::from(part.timeout_s) + RECOVERY_S;
     let (downtime_s, data_s, command) = match part.kind {
         PartKind::Jobs { .. } if left > 0 => (Some(0), Some(0), None),
@@ -119,8 +131,11 @@ pub fn of_app(cluster: &Cluster, app: &AppName, parts: &[Part]) -> Option<AppLos
     let part_cost = |part: &Part, host: &HostId| {
         let (mut cost, command) = cost(cluster, part, host);
         // Nothing is replaced or promoted without a quorum.
-        if cluster.hosts == 1 || (cluster.voters.len() < 3 && cluster.voters.contains(host)) {
+        if !cluster.has_quorum_without(host) {
             cost.downtime_s = cost.downtime_s.filter(|seconds| *seconds == 0);
+        }
+        if !part.is_in_use {
+            cost.downtime_s = Some(0);
         }
         let command = match command {
             _ if cluster.hosts < 3 && cost.data_s.is_none() => Some(BACK_UP.to_string()),
@@ -178,7 +193,7 @@ impl Part {
     /// A part with the default host timeout, unless one is set.
     #[must_use]
     pub fn new(name: String, kind: PartKind, hosts: Vec<HostId>, timeout_s: Option<u32>) -> Part {
-        Part { name, hosts, timeout_s: timeout_s.unwrap_or(HOST_TIMEOUT_S), kind }
+        Part { name, hosts, timeout_s: timeout_s.unwrap_or(HOST_TIMEOUT_S), kind, is_in_use: true }
     }
 }
 
@@ -191,7 +206,7 @@ mod tests {
     }
 
     fn cluster(count: usize, voters: &str, backup_s: Option<u64>) -> Cluster {
-        Cluster { hosts: count, voters: hosts(voters), backup_s }
+        Cluster { hosts: count, absent: Vec::new(), voters: hosts(voters), backup_s }
     }
 
     fn part(kind: PartKind, on: &str) -> Part {
@@ -253,6 +268,18 @@ mod tests {
         );
         assert!(told(&cluster(2, "a", None), &parts).ends_with("; slipway backups setup URL; slipway invite"));
         assert_eq!(told(&cluster(2, "b", None), &parts[..1]), "a: down for about 8 s, no data lost");
+    }
+
+    #[test]
+    fn second_lost_host_ends_the_failovers_and_an_unused_volume_stops_nothing() {
+        let copy = PartKind::Volume(Some(StandbyCopy { lag_s: Some(1), lag_max_s: 15, max_loss_s: Some(25) }));
+        let without_c = |count, voters| Cluster { absent: hosts("c"), ..cluster(count, voters, None) };
+        assert!(told(&without_c(3, "abc"), &[part(copy, "a")]).starts_with("a: down until an operator acts"));
+        assert!(told(&without_c(5, "abcde"), &[part(copy, "a")]).starts_with("a: down for about 15 s"));
+        let mysql = part(PartKind::Datastore(Kind::Mysql), "abc");
+        assert!(told(&without_c(5, "abcde"), &[mysql]).starts_with("a: down until an operator acts"));
+        let spare = Part { is_in_use: false, ..part(PartKind::Volume(None), "a") };
+        assert!(told(&cluster(3, "abc", None), &[spare]).starts_with("a: no downtime, all data on it lost"));
     }
 
     #[test]

@@ -194,7 +194,9 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
     for router in &seen.routers_behind {
         all.push(found(Fault::RouterBehind, format!("{router} has not applied the latest changes")));
     }
-    if let Some((domain, Err(why))) = &seen.domain {
+    // A domain that the hosts serve needs its delegation, and no records of its own.
+    let is_explained = seen.dns.problems.iter().any(|problem| problem.code == Fault::DelegationWrong);
+    if let Some((domain, Err(why))) = seen.domain.as_ref().filter(|_| !is_explained) {
         all.push(found(Fault::DomainNotResolved, format!("names below {domain} do not resolve: {why}")));
     }
     for problem in &seen.dns.problems {

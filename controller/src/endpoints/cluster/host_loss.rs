@@ -1,8 +1,8 @@
 //! Collects the places of apps' jobs and data for [`controller_core::host_loss`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use api::cell::{CLUSTER, FORMATIONS, HOST_TIMEOUTS};
+use api::cell::{CLUSTER, FORMATIONS, HOST_TIMEOUTS, PRESENCE};
 use api::controller as endpoints;
 use api::entry::EntryStatus;
 use api::standbys::{STANDBYS, StandbyStatus};
@@ -45,8 +45,10 @@ fn report(controller: &Controller, apps: &[App], standbys: &[StandbyStatus]) -> 
     let store = &controller.store;
     let entry = EntryStatus::read(store)?;
     let voters = api::overview::store(&controller.run_dir).map(|store| store.voters).unwrap_or_default();
+    let present = PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.value.host).into_set();
     let cluster = Cluster {
         hosts: entry.hosts.len(),
+        absent: entry.hosts.iter().map(|host| host.id.clone()).filter(|id| !present.contains(id)).collect(),
         voters: entry
             .hosts
             .iter()
@@ -93,10 +95,12 @@ fn parts(
         .transpose()?
         .flatten();
     let jobs = controller.view.claims(store, &app.id)?;
+    let mut mounted = BTreeSet::new();
     for (kind, process) in
         formation.iter().flat_map(|row| &row.value.processes).filter(|(_, process)| process.count > 0)
     {
         let spec = &process.template.spec;
+        mounted.extend(spec.volumes.iter().map(|mount| &mount.volume));
         // Its jobs are where their volumes are, which may be those of another service of its project.
         for mount in spec.volumes.iter().filter(|mount| !mount.volume.is_of(&app.id)) {
             volumes.extend(
@@ -116,17 +120,19 @@ fn parts(
         }
     }
     for (name, home) in volumes.into_iter().filter(|(name, home)| !home.is_disposable(name.as_str())) {
+        let is_mounted = mounted.contains(&name);
+        // It was deleted, or never had a file.
+        if home.blank && !is_mounted {
+            continue;
+        }
         let copy = standbys.iter().find(|status| status.standby.volumes.contains(&name)).map(|status| StandbyCopy {
             lag_s: status.report.lag_ms.map(|lag_ms| lag_ms.div_ceil(1_000)),
             lag_max_s: status.standby.lag_max().as_secs(),
             max_loss_s: status.standby.max_loss_s,
         });
-        parts.push(Part::new(
-            name.within(&app.id).to_owned(),
-            PartKind::Volume(copy),
-            vec![home.host],
-            timeout_s(app.id.as_str()),
-        ));
+        let short = name.within(&app.id).to_owned();
+        let part = Part::new(short, PartKind::Volume(copy), vec![home.host], timeout_s(app.id.as_str()));
+        parts.push(Part { is_in_use: is_mounted, ..part });
     }
     for resource in resources::of_app(store, &app.id)? {
         let id = resource.value.id.as_str();

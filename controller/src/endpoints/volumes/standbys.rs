@@ -37,7 +37,12 @@ fn draft(controller: &Controller, app: &App, name: &str) -> Result<Standby, ApiE
     }
     hosts::need_failover(store, "standby volumes")?;
     let volumes = volume_moves::group(store, &app.id, &volume, &home.host)?;
-    volume_moves::check_home(&volume_moves::draft(&app.id, Vec::new(), &home.host), &volume, Some(&home))?;
+    let alone = volume_moves::draft(&app.id, vec![volume.clone()], &home.host);
+    volume_moves::check_home(&alone, &volume, Some(&home))?;
+    // The record of a deleted volume stays.
+    if home.blank && volume_moves::processes(store, &alone)?.is_empty() {
+        return Err(super::missing(name));
+    }
     let id = os::entropy::uuid();
     Ok(Standby {
         id,
