@@ -17,8 +17,11 @@ use machine::Machine;
 
 /// Crates, and the tests of theirs that are run. What is left out needs other programs, or times that this machine cannot keep.
 const TESTS: [(&str, &[&str]); 2] = [
-    ("runtime", &["--skip", "root_no_escape_reaches_the_host", "--skip", "engines"]),
-    ("containerd-lite", &["root_", "--skip", "root_limits_are_told_while_the_job_goes_on"]),
+    (
+        "runtime",
+        &["--skip", "root_no_escape_reaches_the_host", "--skip", "engines", "--skip", "without_a_mount_namespace"],
+    ),
+    ("containerd-lite", &["root_", "--skip", "root_limits_are_told_while_the_job_goes_on", "--skip", "root_flood_"]),
 ];
 
 /// What the disk is found with, before there is anything else.

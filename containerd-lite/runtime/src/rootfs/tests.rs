@@ -16,14 +16,11 @@ fn root_attached_layers_make_the_same_overlay() {
     fs::remove_dir_all(dir.path().join("work")).unwrap();
     fs::create_dir(dir.path().join("work")).unwrap();
     let ids = Ids { namespace: UserNamespace::Host, user: None };
-    let layers: Vec<OwnedFd> =
-        ["low", "high"].iter().map(|name| bind(&dir.path().join(name), Ownership::Host, &ids).unwrap()).collect();
     let upper = Upper::Dirs { upper: dir.path().join("upper"), work: dir.path().join("work") };
     for upper in [upper, Upper::Memory { size_bytes: 1 << 20 }, Upper::None] {
         let changes = changes(&upper, &ids).unwrap();
-        let again: Vec<OwnedFd> =
-            layers.iter().map(|layer| sys::open_tree(layer.as_fd(), c"", Recursion::One).unwrap()).collect();
-        let mount = in_private_mounts(|| overlay_of_attached(&again, changes.as_ref())).unwrap();
+        let layers = ["low", "high"].map(|name| bind(&dir.path().join(name), Ownership::Host, &ids).unwrap());
+        let mount = in_private_mounts(|| overlay_of_attached(&layers, changes.as_ref())).unwrap();
         use std::os::fd::AsRawFd;
         let path = PathBuf::from(format!("/proc/self/fd/{}", mount.as_raw_fd()));
         assert_eq!(fs::read_to_string(path.join("both")).unwrap(), "high");

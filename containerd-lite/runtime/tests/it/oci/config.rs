@@ -238,6 +238,7 @@ fn root_oci_filter_asks_who_listens() {
 }
 
 /// A program of 32 bits that asks for its pid and ends with the error that it got. Assembled by hand.
+#[cfg(target_arch = "x86_64")]
 const SMALL_PROGRAM: [u8; 102] = {
     let mut elf = [0; 102];
     let head: [u8; 84] = [
