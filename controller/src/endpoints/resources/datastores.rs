@@ -217,7 +217,9 @@ fn successor(view: &View, asked: Option<u8>) -> Result<u8, ApiError> {
         let hint = format!("`slipway {} set plan=standard` adds some", view.wanted.kind.engine().command);
         datastores::not_now(view, "has no other member").hint(hint)
     })?;
-    if view.is_ready(seat) {
+    // A standby may be connecting again, as after a rotation of the credentials. The primary waits for it to catch up.
+    let is_standby = view.members.get(&seat).is_some_and(|member| member.report.status == Status::Following);
+    if is_standby || view.is_ready(seat) {
         Ok(seat)
     } else {
         Err(datastores::not_now(view, &format!("has no member m{seat} that follows the primary")))
