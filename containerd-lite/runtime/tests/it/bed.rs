@@ -35,6 +35,12 @@ pub(crate) struct Job {
     output: std::io::PipeReader,
 }
 
+/// Copy a program in another process. If this one had the copy open for writing, so would every child that another test
+/// has just forked, and the kernel refuses to run a file that is open for writing (ETXTBSY).
+pub(crate) fn copy_program(from: impl AsRef<Path>, to: &Path) {
+    assert!(Command::new("cp").arg(from.as_ref()).arg(to).status().unwrap().success());
+}
+
 impl Bed {
     pub(crate) fn new(name: &str) -> Bed {
         let dir = TempDir::new(name);
@@ -43,7 +49,7 @@ impl Bed {
         }
         let busybox = Path::new("/bin/busybox");
         assert!(busybox.exists(), "these tests need /bin/busybox, a static one: package busybox-static");
-        fs::copy(busybox, dir.path().join("root/bin/busybox")).unwrap();
+        copy_program(busybox, &dir.path().join("root/bin/busybox"));
         let list = Command::new(busybox).arg("--list").output().unwrap();
         for name in String::from_utf8(list.stdout).unwrap().lines().filter(|name| *name != "busybox") {
             symlink("busybox", dir.path().join("root/bin").join(name)).unwrap();

@@ -83,12 +83,12 @@ fn attack(pid: u32, rounds: u32, target: &str, counts: &mut Counts) -> Option<Fi
     let mut binary = None;
     for _ in 0..rounds {
         let Ok(name) = fs::read_link(&exe) else { break };
-        if name.starts_with("/bin") || name == Path::new("/probe") {
-            break;
-        }
         // It is about to become the visitor. Other tests run this binary, so it would never be free.
         if name.ends_with("nsenter") {
             continue;
+        }
+        if name.starts_with("/bin") || name == Path::new("/probe") {
+            break;
         }
         let is = |path: &str| fs::read_link(path).is_ok_and(|now| now == name);
         // It may have become a program of the container's meanwhile, which is no prey.

@@ -9,7 +9,7 @@ use runtime::{
 };
 
 use super::{Outside, Tally};
-use crate::bed::{Bed, as_root, bind, pipes, program};
+use crate::bed::{Bed, as_root, bind, copy_program, pipes, program};
 use crate::root::confine::probe;
 
 /// Kernel parameters that the runtime sets, while the container's /proc is a volume in which they are links.
@@ -107,7 +107,7 @@ pub(super) fn privileges(_: u32) -> Vec<Tally> {
     let bed = Bed::new("esc-rights");
     fs::create_dir(bed.path("tools")).unwrap();
     // Not busybox: it gives up such rights by itself.
-    fs::copy(std::env::current_exe().unwrap(), bed.path("tools/probe")).unwrap();
+    copy_program(std::env::current_exe().unwrap(), &bed.path("tools/probe"));
     fs::set_permissions(bed.path("tools/probe"), fs::Permissions::from_mode(0o4755)).unwrap();
     let test = "root::escapes::inside::tell_effective_user";
     let script = &format!("{WHO}=1 /tools/probe --exact {test} --nocapture | grep ^user; {CAPABILITIES}");

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::attack::{STOP, TARGET};
 use super::{Outside, Tally};
-use crate::bed::{Bed, Job, as_root, bind, chain, pipes, program};
+use crate::bed::{Bed, Job, as_root, bind, chain, copy_program, pipes, program};
 use crate::oci::{Bundle, ok};
 
 /// Programs that join one container; every fourth is the substitute used in CVE-2019-5736.
@@ -60,7 +60,7 @@ pub(super) fn processes_that_join(times: u32) -> Vec<Tally> {
     let guarded = besieged(|bed, job| {
         // A binary that nothing else runs, so that it could be written to between two visits.
         let binary = bed.path("visitor");
-        fs::copy(env!("CARGO_BIN_EXE_runtime-stage"), &binary).unwrap();
+        copy_program(env!("CARGO_BIN_EXE_runtime-stage"), &binary);
         let runtime = Runtime::new(&StageBinary::Path(binary)).unwrap();
         for round in 0..JOINS * times {
             let mut visitor = attacker(program("true"));
@@ -70,8 +70,9 @@ pub(super) fn processes_that_join(times: u32) -> Vec<Tally> {
     });
     let unguarded = besieged(|bed, job| {
         // A program of the host that is only put among the container's processes, as a careless runtime's would be.
-        let binary = bed.path("visitor");
-        fs::copy("/bin/cat", &binary).unwrap();
+        // It keeps its name, by which a binary with several programs chooses one.
+        let binary = bed.path("cat");
+        copy_program("/bin/cat", &binary);
         let pid = job.running.pid().to_string();
         let mut entered = Command::new("nsenter");
         entered.args(["--target", &pid, "--pid"]).arg(binary).stdin(Child::piped()).stdout(Child::null());
