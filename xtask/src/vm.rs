@@ -66,6 +66,7 @@ pub(crate) fn run(names: &[String]) -> Result<()> {
         put(Path::new("testbed/vm/tests.service"), &root.join("etc/systemd/system/tests.service"))?;
     } else {
         tree(&root, &kernel)?;
+        add_dynamic_programs(&root, &machine.programs()?)?;
     }
     put(Path::new("testbed/vm/start"), &root.join("sbin/start"))?;
     do_it(Command::new("cp").arg("-r").arg(kernel.join("lib/modules")).arg(root.join("lib")))?;
@@ -144,6 +145,19 @@ fn tree(root: &Path, kernel: &Path) -> Result<()> {
     symlink("/bin/busybox", root.join("sbin/modprobe"))?;
     fs::write(root.join("etc/passwd"), "root:x:0:0:root:/root:/bin/sh\n")?;
     fs::write(root.join("etc/group"), "root:x:0:\n")?;
+    Ok(())
+}
+
+/// Replace busybox's `cat` and `nsenter`: the escape suite needs programs with a binary of their own, and with libraries.
+fn add_dynamic_programs(root: &Path, unpacked: &Path) -> Result<()> {
+    for prefix in [unpacked.to_owned(), unpacked.join("usr")] {
+        for libraries in ["lib", "lib64"].map(|name| prefix.join(name)).iter().filter(|path| path.exists()) {
+            do_it(Command::new("cp").arg("-a").arg(libraries).arg(root))?;
+        }
+        for name in ["bin/cat", "bin/nsenter"].iter().filter(|name| prefix.join(name).exists()) {
+            do_it(Command::new("cp").arg("--remove-destination").arg(prefix.join(name)).arg(root.join(name)))?;
+        }
+    }
     Ok(())
 }
 

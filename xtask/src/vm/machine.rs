@@ -77,8 +77,7 @@ impl Machine {
         if place.join("bin/busybox").exists() {
             return Ok(place);
         }
-        fs::create_dir_all(&place)?;
-        let architecture = format!("{self:?}").to_lowercase();
+        let architecture = self.architecture();
         // The package that names the current kernel's.
         let current = format!("linux-image-cloud-{architecture}:{architecture}");
         let depends =
@@ -86,16 +85,38 @@ impl Machine {
         let depends = String::from_utf8(depends.stdout)?;
         let kernel = depends.lines().find_map(|line| line.trim().strip_prefix("Depends: linux-image-"));
         let kernel = kernel.with_context(|| format!("apt knows no {current}; see CONTRIBUTING.md"))?;
-        for package in [format!("linux-image-{kernel}"), format!("busybox-static:{architecture}")] {
-            do_it(Command::new("apt-get").args(["download", &package]).current_dir(&place))?;
-            let deb = find(&place, |name| name.ends_with(".deb")).context("apt-get left no package")?;
-            do_it(Command::new("dpkg-deb").arg("-x").arg(&deb).arg(&place))?;
-            fs::remove_file(deb)?;
-        }
+        self.unpack(&[&format!("linux-image-{kernel}"), "busybox-static"], &place)?;
         // Debian 13 has it below `/usr`.
         if !place.join("bin").exists() {
             std::os::unix::fs::symlink("usr/bin", place.join("bin"))?;
         }
         Ok(place)
+    }
+
+    /// A directory with Debian's `cat` and `nsenter` and their libraries, unpacked.
+    pub(super) fn programs(self) -> Result<PathBuf> {
+        let place = std::path::absolute(self.place().join("programs"))?;
+        if !place.join("usr/bin/nsenter").exists() {
+            self.unpack(&["libc6", "libpcre2-8-0", "libselinux1", "coreutils", "util-linux"], &place)?;
+        }
+        Ok(place)
+    }
+
+    /// Debian's name for it.
+    fn architecture(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    fn unpack(self, packages: &[&str], place: &Path) -> Result<()> {
+        fs::create_dir_all(place)?;
+        for package in packages {
+            let architecture = self.architecture();
+            let package = format!("{}:{architecture}", package.trim_end_matches(&format!(":{architecture}")));
+            do_it(Command::new("apt-get").args(["download", &package]).current_dir(place))?;
+            let deb = find(place, |name| name.ends_with(".deb")).context("apt-get left no package")?;
+            do_it(Command::new("dpkg-deb").arg("-x").arg(&deb).arg(place))?;
+            fs::remove_file(deb)?;
+        }
+        Ok(())
     }
 }
