@@ -23,6 +23,9 @@ const START_MS: u64 = 86_400_000;
 /// For a handover and a checkpoint.
 const GRACE_MS: u64 = 90_000;
 
+/// The package, and the key of an artifact with its version.
+const PGVECTOR: &str = "pgvector";
+
 pub(super) fn process_type(seat: u8) -> ProcessType {
     format!("m{seat}").parse().expect("a letter and digits are a name")
 }
@@ -48,6 +51,7 @@ fn nearest_stack(controller: &Controller, names: &[Layer], distribution: Distrib
     let mut layers = Vec::new();
     let mut made_names = Vec::new();
     let mut major = None;
+    let mut pgvector = None;
     for name in names {
         let mut made = None;
         let request = LayerRequest { layer: name.clone(), distribution, generation, replaces: None, app: None };
@@ -63,15 +67,17 @@ fn nearest_stack(controller: &Controller, names: &[Layer], distribution: Distrib
             Layer::Postgres(server) => Some(server.major),
             _ => major.or(made.packages.keys().find_map(|name| name.strip_prefix("postgresql-")?.parse().ok())),
         };
+        pgvector = pgvector.or(made.packages.get(PGVECTOR).cloned());
         layers.push(made.digest);
         made_names.push(if matches!(name, Layer::Postgres(_)) { made.name } else { name.clone() });
     }
-    let meta = [
+    let mut meta: Map = [
         (META_LAYERS.to_owned(), Layer::join(&made_names)),
         (META_DATASTORE.to_owned(), major.map(|major| major.to_string()).unwrap_or_default()),
         (META_DISTRIBUTION.to_owned(), distribution.as_str().to_owned()),
     ]
     .into();
+    meta.extend(pgvector.map(|version| (PGVECTOR.to_owned(), version)));
     let id = os::entropy::uuid().parse().expect("a UUID is an id");
     let artifact = Artifact {
         id,
@@ -107,7 +113,7 @@ pub(super) fn programs(controller: &Controller, kind: Kind, new: &NewDatastore) 
         };
         if !matches!(names.last(), Some(Layer::Postgres(server)) if is_covered(*server)) {
             let make = if new.version.is_some() { stack } else { nearest_stack };
-            update(&mut artifacts, make(controller, &names, Distribution::CURRENT)?);
+            update(&mut artifacts, make(controller, &names, Distribution::CURRENT)?)?;
         }
     }
     Ok(artifacts)
@@ -149,15 +155,24 @@ pub(crate) fn latest(controller: &Controller, artifacts: &[Artifact]) -> Result<
 }
 
 /// Newer programs take the place of those of the same major version or image. Others stay below them: an upgrade needs both.
-pub(crate) fn update(artifacts: &mut Vec<Artifact>, new: Artifact) {
+///
+/// # Errors
+/// If the new programs lack pgvector, which on arm64 is left out where it has no build, and the old ones have it.
+pub(crate) fn update(artifacts: &mut Vec<Artifact>, new: Artifact) -> Result<(), ApiError> {
     let line = |one: &Artifact| {
         one.image.as_ref().map(|image| image.name.clone()).or_else(|| one.meta.get(META_DATASTORE).cloned())
     };
     match artifacts.iter_mut().find(|old| line(old) == line(&new)) {
         Some(old) if old.layers == new.layers => {}
+        Some(old) if old.meta.contains_key(PGVECTOR) && !new.meta.contains_key(PGVECTOR) => {
+            let text = "the new server has no pgvector for this architecture, so tables with vectors could not be read";
+            return Err(ApiError::new(Code::Conflict, text)
+                .hint("nothing was changed; after `slipway stack update`, hosts ask conda-forge again"));
+        }
         Some(old) => *old = new,
         None => artifacts.push(new),
     }
+    Ok(())
 }
 
 pub(super) fn first(app: &App, env: Map, memory_bytes: u64, artifacts: &[Artifact]) -> Release {
@@ -185,5 +200,35 @@ pub(super) fn first(app: &App, env: Map, memory_bytes: u64, artifacts: &[Artifac
         description: "set up".to_owned(),
         created_by: String::new(),
         created_at: Some(now_text()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn server(layer: char, has_pgvector: bool) -> Artifact {
+        let mut meta = Map::from([(META_DATASTORE.to_owned(), "18".to_owned())]);
+        meta.extend(has_pgvector.then(|| (PGVECTOR.to_owned(), "0.8.1".to_owned())));
+        Artifact {
+            id: os::entropy::uuid().parse().unwrap(),
+            kind: ArtifactKind::Stack,
+            layers: vec![format!("sha256:{}", layer.to_string().repeat(64)).parse().unwrap()],
+            size: 0,
+            image: None,
+            meta,
+            apps: [].into(),
+            created_at: None,
+        }
+    }
+
+    #[test]
+    fn update_never_takes_pgvector_away() {
+        for (had, has) in [(false, false), (false, true), (true, true), (true, false)] {
+            let (old, new) = (server('1', had), server('2', has));
+            let mut artifacts = vec![old.clone()];
+            let is_refused = update(&mut artifacts, new.clone()).is_err();
+            assert_eq!((is_refused, artifacts), if had && !has { (true, vec![old]) } else { (false, vec![new]) });
+        }
     }
 }

@@ -240,7 +240,7 @@ fn restart(
     }
     let (app, old) = running(controller, &view.wanted.app)?;
     let mut artifacts = controller.artifacts(&old)?;
-    newer.iter().for_each(|new| release::update(&mut artifacts, new.clone()));
+    newer.iter().try_for_each(|new| release::update(&mut artifacts, new.clone()))?;
     let mut new = Release {
         id: os::entropy::uuid().parse().expect("a UUID is an id"),
         artifacts: artifacts.iter().map(|artifact| artifact.id.clone()).collect(),
