@@ -287,3 +287,6 @@ pub const PACKAGE_LAYERS_MAX: usize = 50;
 
 /// See [`PACKAGE_LAYERS_MAX`].
 pub const PACKAGE_LAYERS_BYTES_MAX: u64 = 15 << 30;
+
+/// The longest silence while a stack layer is built. Callers give up after five minutes, and one step may take longer on a slow host.
+pub(crate) const LAYER_QUIET_MAX: Duration = Duration::from_secs(60);

@@ -23,7 +23,7 @@ use crate::agent::Agent;
 use crate::container_spec;
 use crate::core::job::Hold;
 use crate::core::package_layers::PackageLayers;
-use crate::limits::{ATTACH_WAIT, CRASH_LOOP_RUN, FREEZE_MAX};
+use crate::limits::{ATTACH_WAIT, CRASH_LOOP_RUN, FREEZE_MAX, LAYER_QUIET_MAX};
 use crate::secrets;
 use crate::shim::call;
 use crate::shim::wire::{AttachRequest, ExecRequest, Request};
@@ -32,6 +32,7 @@ use crate::supervisor::JobView;
 mod log;
 mod moves;
 mod probes;
+mod progress;
 mod rename;
 mod searches;
 mod services;
@@ -350,7 +351,9 @@ fn make_layer(agent: &Agent, call: &Call, out: &mut LineWriter<'_, '_, StackProg
     let counted = || PACKAGE_LAYERS.lock().unwrap_or_else(PoisonError::into_inner);
     let build = app.map(|app| counted().begin(&app, layer.label(), os::clock::now())).transpose()?.flatten();
     // Finish the layer even if the client disconnects: others may be waiting for it.
-    let layer = stack::ensure(options, &layer, &mut |line| drop(out.send(&StackProgress::Step(line.to_owned()))));
+    let make = |step: &mut dyn FnMut(&str)| stack::ensure(options, &layer, step).map_err(ApiError::from);
+    let layer = progress::with_reminders(LAYER_QUIET_MAX, make, &mut |line| drop(out.send(&StackProgress::Step(line))))
+        .unwrap_or_else(|error| Err(ApiError::new(Code::LayerFailed, format!("cannot start a thread: {error}"))));
     if let Some(build) = build {
         counted().finish(build, layer.as_ref().ok().map(|layer| layer.manifest.bytes));
     }
