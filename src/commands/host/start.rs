@@ -27,6 +27,10 @@ pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the system apps: the first start builds stack layers from packages.
 const SYSTEM_TIMEOUT: Duration = Duration::from_secs(900);
 
+/// The bounds of the poll interval during that wait.
+const POLL_MIN: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(5);
+
 /// Time for which a start waits for a quorum. Other hosts may be starting too; the daemon itself waits without limit.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -174,6 +178,7 @@ fn wait_for_system(config: &Config) -> Result<()> {
     let controller = Client::service(&config.run_dir, controller_api::SERVICE).timeout(Some(Duration::from_secs(5)));
     let mut printed = String::new();
     let mut check_quorum = quorum_check(config);
+    let began = os::clock::now();
     let done = os::clock::wait_for(SYSTEM_TIMEOUT, || {
         if let Err(error) = check_quorum() {
             return Some(Err(error));
@@ -195,7 +200,8 @@ fn wait_for_system(config: &Config) -> Result<()> {
             term::note(&line);
             printed = line;
         }
-        os::clock::pause(Duration::from_millis(100));
+        // A slow host needs its processor for the layers.
+        os::clock::pause((os::clock::now().since(began) / 100).clamp(POLL_MIN, POLL_MAX));
         None
     });
     match done {
