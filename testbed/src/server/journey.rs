@@ -197,8 +197,11 @@ impl Journey<'_> {
 
     fn start(&mut self) {
         let data = self.options.data_dir;
-        let _ = self
-            .root(&format!("slipway init --data-dir {data}; mv /srv/stack {data}/stack; slipway host start --wait"));
+        let _ = self.root(&format!("slipway init --data-dir {data}; mv /srv/stack {data}/stack"));
+        if self.options.system == System::Arm64 {
+            self.start_and_await_layers();
+        }
+        let _ = self.root("slipway host start --wait");
         assert_eq!(
             self.root("systemctl is-enabled slipway; systemctl is-active slipway slipway-jobs"),
             "enabled\nactive\nactive"

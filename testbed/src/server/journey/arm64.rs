@@ -1,5 +1,7 @@
 //! The journey on arm64. It has the steps that depend on the architecture, and its host builds every layer itself.
 
+use types::stack::Distribution;
+
 use super::{Journey, SERVER_V4, Step, TIMEOUT};
 use crate::{say, shell};
 
@@ -19,6 +21,14 @@ pub(super) fn steps<'a>() -> Vec<Step<'a>> {
 }
 
 impl Journey<'_> {
+    /// Under emulation, the first layers take longer than `host start --wait` waits.
+    pub(super) fn start_and_await_layers(&self) {
+        let url = format!("http://host/host/stack/git?distribution={}", Distribution::CURRENT.as_str());
+        let lines =
+            self.root(&format!("slipway host start; curl -fsS -X POST --unix-socket /run/slipway/host.sock '{url}'"));
+        assert!(lines.lines().last().is_some_and(|line| line.starts_with(r#"{"ready":"#)), "{lines}");
+    }
+
     fn push_site(&mut self) {
         self.make_repository("site", &shell::root().join("examples/static"));
         let _ = self.laptop.sh("cd site; slipway create site; git push slipway main").ok();
