@@ -15,7 +15,7 @@ pub(super) fn steps<'a>() -> Vec<Step<'a>> {
         ("reboot", Journey::reboot),
         ("find the site and the architecture", Journey::find_site),
         ("hit a memory limit", Journey::hit_memory_limit),
-        ("back up and drill", Journey::back_up),
+        ("back up and drill", Journey::back_up_once),
         ("purge", Journey::purge),
     ]
 }
@@ -27,6 +27,12 @@ impl Journey<'_> {
         let lines =
             self.root(&format!("slipway host start; curl -fsS -X POST --unix-socket /run/slipway/host.sock '{url}'"));
         assert!(lines.lines().last().is_some_and(|line| line.starts_with(r#"{"ready":"#)), "{lines}");
+    }
+
+    /// A purge leaves the backups, which are the user's.
+    fn back_up_once(&mut self) {
+        self.back_up();
+        let _ = self.root("slipway backups off --yes; rm -r /srv/backups");
     }
 
     fn push_site(&mut self) {
