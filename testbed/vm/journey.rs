@@ -1,4 +1,4 @@
-//! `cargo xtask vm journey [debian|ubuntu|bare|arm64] [--app DIR]`: the journey of [`testbed::server::journey`] in QEMU.
+//! `cargo xtask vm journey [debian|ubuntu|bare|arm64] [--app DIR] [--skip WORD,..]`: the journey of [`testbed::server::journey`] in QEMU.
 #![forbid(unsafe_code)]
 
 use std::path::PathBuf;
@@ -12,11 +12,14 @@ fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let named = System::ALL.into_iter().find(|(name, _)| args.first().is_some_and(|first| first == name));
     let (name, system) = named.unwrap_or(System::ALL[0]);
-    let app = match &args[usize::from(named.is_some())..] {
-        [] => None,
-        [flag, dir] if flag == "--app" => Some(PathBuf::from(dir).canonicalize()?),
-        _ => bail!("the journey takes debian, ubuntu, bare or arm64, and --app DIR"),
-    };
+    let (mut app, mut skipped) = (None, Vec::new());
+    for option in args[usize::from(named.is_some())..].chunks(2) {
+        match option {
+            [flag, dir] if flag == "--app" => app = Some(PathBuf::from(dir).canonicalize()?),
+            [flag, words] if flag == "--skip" => skipped.extend(words.split(',')),
+            _ => bail!("the journey takes debian, ubuntu, bare or arm64, --app DIR and --skip WORD,.."),
+        }
+    }
     for (program, package) in system.programs() {
         if testkit::program(program).is_none() {
             bail!("{program} is missing: apt-get install --no-install-recommends {package}");
@@ -27,7 +30,11 @@ fn main() -> Result<()> {
     let binary = std::env::var_os("SERVER_BIN").map_or_else(shell::binary, PathBuf::from);
     let mut vm = Vm::boot(&shell::root().join("target/vm/journey").join(name), system, &binary, &laptop);
     testbed::say(&format!("{:>4} s  image and boot", os::clock::now().since(began).as_secs()));
-    journey::run(&mut vm, &laptop, Options { system, data_dir: "/var/lib/slipway", app: app.as_deref() });
+    journey::run(
+        &mut vm,
+        &laptop,
+        Options { system, data_dir: "/var/lib/slipway", app: app.as_deref(), skipped: &skipped },
+    );
     testbed::say(&format!("the journey passed in {} s", os::clock::now().since(began).as_secs()));
     Ok(())
 }

@@ -35,6 +35,8 @@ pub struct Options<'a> {
     pub data_dir: &'a str,
     /// The directory of one more app, which is pushed unchanged with a database and must answer 200.
     pub app: Option<&'a Path>,
+    /// Words from the names of the steps to leave out.
+    pub skipped: &'a [&'a str],
 }
 
 type Step<'a> = (&'static str, fn(&mut Journey<'a>));
@@ -77,6 +79,10 @@ pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<
     let steps = if options.system == System::Arm64 { arm64::steps() } else { steps.into() };
     let mut journey = Journey { server, laptop, options, footprint: String::new() };
     for (name, step) in steps {
+        if options.skipped.iter().any(|word| name.contains(word)) {
+            say(&format!("skipped {name}"));
+            continue;
+        }
         let began = os::clock::now();
         step(&mut journey);
         say(&format!("{:>4} s  {name}", os::clock::now().since(began).as_secs()));

@@ -24,7 +24,7 @@ fn cluster_lives_under_systemd_from_install_to_purge() {
     journey::run(
         &mut container,
         &laptop,
-        Options { system: server::System::Debian, data_dir: "/srv/slipway", app: None },
+        Options { system: server::System::Debian, data_dir: "/srv/slipway", app: None, skipped: &[] },
     );
 }
 
