@@ -13,6 +13,7 @@ use crate::ANSWER;
 fn blocks(page: &str, language: &str, url: &str) -> Vec<String> {
     let text = std::fs::read_to_string(shell::root().join(page)).unwrap();
     let text = text.replace("https://github.com/OWNER/REPOSITORY/releases/latest/download", url);
+    let text = text.replace("https://github.com/OWNER/REPOSITORY/releases/download/vVERSION", url);
     text.split(&format!("```{language}\n")).skip(1).map(|rest| rest.split_once("```").unwrap().0.to_owned()).collect()
 }
 
