@@ -131,7 +131,7 @@ check_signature() {
 }
 
 refuse_release() {
-  die "$release/SHA256SUMS $doubt. Nothing was installed; for a release of your own, add --key FILE or --allow-unsigned."
+  die "$release/SHA256SUMS $doubt. Nothing was installed; if the release's key has changed, or the release is your own, pass its public key with --key FILE. --allow-unsigned skips the check."
 }
 
 # The names on standard input, oldest version first. A tilde sorts a pre-release before its release.
@@ -177,7 +177,7 @@ verify() {
   actual=$(sha256sum <"$work/$file" | cut -d ' ' -f 1)
   [ "$actual" = "$digest" ] ||
     die "checksum mismatch: $file has SHA-256 $actual, expected $digest. Nothing was installed; download it again."
-  say "verified $file"
+  say "$file has the expected checksum"
 }
 
 install_deb() {

@@ -80,6 +80,7 @@ pub(crate) fn run(args: &[String], caller: &Path) -> Result<()> {
         return Ok(());
     }
     if let Some(dir) = &options.collect {
+        index::check_keys(dir, env!("CARGO_PKG_VERSION"), &options)?;
         return index::write_all(dir, &options);
     }
     let release = build(&options)?;

@@ -44,6 +44,27 @@ pub(super) fn trusted_keys(options: &Options) -> Result<Vec<String>> {
     Ok(keys)
 }
 
+/// Refuse to collect a release that its own script would refuse, or whose binaries trust other keys than its script.
+pub(super) fn check_keys(dir: &Path, version: &str, options: &Options) -> Result<()> {
+    let keys = trusted_keys(options)?;
+    let signers = trusted_keys(&Options { trust: None, ..options.clone() })?;
+    ensure!(
+        signers.is_empty() || signers.iter().any(|key| keys.contains(key)),
+        "no key of --sign is among those of --trust"
+    );
+    let prefix = format!("slipway-{version}-");
+    for name in files(dir, |name| name.starts_with(&prefix) && name.ends_with(".tar.gz"))? {
+        let mut last_lines = Command::new("sh");
+        last_lines.args(["-c", r#"tar -xOzf "$0" --wildcards '*/bin/slipway' | tail -n 2 | tr -cd '[:print:]'"#]);
+        let stamp = output(last_lines.arg(dir.join(&name)))?;
+        ensure!(
+            keys.is_empty() || stamp.contains(&serde_json::json!(keys).to_string()),
+            "the binary in {name} trusts other keys: build it again with the same --trust"
+        );
+    }
+    Ok(())
+}
+
 /// Write these files for all that `dir` holds.
 pub(super) fn write_all(dir: &Path, options: &Options) -> Result<()> {
     // Those of an earlier run would be wrong.

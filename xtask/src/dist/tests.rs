@@ -36,7 +36,10 @@ fn stand_in_with(dir: &Path, version: &str, options: Options) -> Release {
     let mut shell = Command::new("sh");
     shell.args(["-c", r#"printf %s "$1" >"$0" && chmod +x "$0""#]);
     output(shell.arg(&path).arg(STAND_IN.replace("1.2.3", version))).unwrap();
-    let binary = Binary::query(&path, native()).unwrap();
+    let mut binary = Binary::query(&path, native()).unwrap();
+    if options.debian_mirror.is_some() {
+        binary.stamp = stamp(&options).unwrap();
+    }
     package(&binary, &Options { binary: Some(path), out: dir.join("release"), ..options }).unwrap()
 }
 

@@ -92,3 +92,20 @@ fn pre_release_has_plain_file_names_and_comes_before_its_release() {
     stand_in_release(dir, 1);
     assert!(install(dir, &script, &["release"]).unwrap().contains("installed slipway 1.2.3 as"));
 }
+
+#[test]
+fn collected_release_must_agree_on_its_keys() {
+    let temp = TempDir::new("collected");
+    let dir = temp.path();
+    let [old, new] = ["old", "new"].map(|name| new_key(dir, name));
+    let debian_mirror = Some("http://127.0.0.1:9/debian".to_owned());
+    stand_in_with(dir, "1.2.3", Options { sign: vec![old.clone()], debian_mirror, ..Options::default() });
+    let check = |sign: &[&PathBuf], trust: &PathBuf| {
+        let options =
+            Options { sign: sign.iter().copied().cloned().collect(), trust: Some(trust.clone()), ..Options::default() };
+        index::check_keys(&dir.join("release"), "1.2.3", &options).map_err(|error| error.to_string())
+    };
+    assert_eq!(check(&[&old], &old), Ok(()));
+    assert!(check(&[&old], &new).unwrap_err().contains("no key of --sign"));
+    assert!(check(&[&new, &old], &new).unwrap_err().contains("trusts other keys"));
+}
