@@ -129,8 +129,8 @@ fn start_qemu(dir: &Path, system: System, laptop: &Laptop) -> Child {
     let (machine, console) = match system {
         // The processor of Graviton2 and Ampere Altra.
         System::Arm64 => ("-machine virt -cpu neoverse-n1 -m 2048", "ttyAMA0"),
-        // QEMU 7.2 can corrupt the flags register while restic runs, which crashes the guest's kernel. These extensions are the suspects.
-        _ => ("-cpu max,-adx,-bmi1,-bmi2 -m 1024", "ttyS0"),
+        // QEMU 7.2 can corrupt the flags register while restic runs, which crashes the guest's kernel. Its ADX is the suspect.
+        _ => ("-cpu max,-adx -m 1024", "ttyS0"),
     };
     let options = format!(
         "-accel tcg,thread=multi -smp 2 {machine} -nodefaults -display none -serial file:console.log
