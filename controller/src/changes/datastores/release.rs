@@ -213,7 +213,7 @@ mod tests {
         Artifact {
             id: os::entropy::uuid().parse().unwrap(),
             kind: ArtifactKind::Stack,
-            layers: vec![format!("sha256:{}", layer.to_string().repeat(64)).parse().unwrap()],
+            layers: vec![layer.to_string().repeat(64).parse().unwrap()],
             size: 0,
             image: None,
             meta,
