@@ -22,7 +22,7 @@ use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
 use nix::errno::Errno;
 use rtnetlink::{
@@ -391,6 +391,19 @@ impl Netlink {
             .scope(RouteScope::Link)
             .protocol(RouteProtocol::Kernel);
         self.wait("add route", subnet, self.handle.route().add(route.build()).replace().execute())
+    }
+
+    /// Give packets to a loopback address another source address. Idempotent.
+    pub(crate) fn set_local_source(&self, to: Ipv4Addr, source: Ipv4Addr) -> Result<(), NetError> {
+        const LOOPBACK_INDEX: u32 = 1;
+        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+            .destination_prefix(to, 32)
+            .output_interface(LOOPBACK_INDEX)
+            .pref_source(source)
+            .kind(RouteType::Local)
+            .scope(RouteScope::Host)
+            .table_id(nix::libc::RT_TABLE_LOCAL.into());
+        self.wait("add route", to, self.handle.route().add(route.build()).replace().execute())
     }
 
     /// Route one address to a link that has no address of its own.

@@ -16,6 +16,11 @@ const CHAIN: &str = "virtual-addresses";
 /// A closed port, so that a connection to a service without jobs is refused at once.
 const CLOSED: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1);
 
+/// The address of Docker's resolver, which many images have in their configuration.
+pub const DOCKER_RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
+const DNS_PORT: u16 = 53;
+
 /// Linux gives outgoing connections even ports, so the low byte has this many values.
 const BACKENDS_MAX: usize = 128;
 
@@ -26,14 +31,15 @@ pub fn of(service: &str) -> Ipv4Addr {
     Ipv4Addr::from_bits(0xf000_0000 | ((hash ^ (hash >> 27)) & 0x07ff_ffff))
 }
 
-/// One transaction that replaces a job's table. Open connections keep their backends.
+/// One transaction that replaces a job's table. Open connections keep their backends. Queries to [`DOCKER_RESOLVER`] go to `resolver`.
 #[must_use]
-pub fn replace(backends: &Backends) -> Vec<Op> {
+pub fn replace(backends: &Backends, resolver: SocketAddrV4) -> Vec<Op> {
     let mut ops = firewall::remove();
-    if backends.is_empty() {
-        return ops;
-    }
     ops.extend([Op::AddTable, Op::AddChain(Chain { name: CHAIN, hook: Some(Hook::OwnDestinationNat) })]);
+    ops.extend([Match::Udp(DNS_PORT), Match::Tcp(DNS_PORT)].map(|port| {
+        let when = vec![Match::Destination(single(DOCKER_RESOLVER)), port];
+        Op::AddRule(Rule { chain: CHAIN, when, then: Verdict::SendTo(resolver) })
+    }));
     for (address, jobs) in backends {
         let rule = |share: Option<Match>, then| {
             let when = [Match::Destination(single(*address))].into_iter().chain(share).collect();
@@ -61,8 +67,11 @@ mod tests {
     fn connections_are_spread_over_the_jobs_or_refused() {
         let jobs = [2, 3, 4].map(|last| Ipv4Addr::new(100, 100, 7, last)).to_vec();
         let backends = [(Ipv4Addr::new(240, 0, 0, 1), jobs), (Ipv4Addr::new(240, 0, 0, 2), Vec::new())].into();
-        let lines: Vec<String> = replace(&backends).iter().map(|op| Written("t", op).to_string()).collect();
+        let ops = replace(&backends, "100.100.7.1:53".parse().unwrap());
+        let lines: Vec<String> = ops.iter().map(|op| Written("t", op).to_string()).collect();
         let expected = [
+            "add rule inet t virtual-addresses ip daddr 127.0.0.11 udp dport 53 dnat ip to 100.100.7.1:53",
+            "add rule inet t virtual-addresses ip daddr 127.0.0.11 tcp dport 53 dnat ip to 100.100.7.1:53",
             "add rule inet t virtual-addresses ip daddr 240.0.0.1 @th,8,8 < 0x55 dnat ip to 100.100.7.2",
             "add rule inet t virtual-addresses ip daddr 240.0.0.1 @th,8,8 < 0xaa dnat ip to 100.100.7.3",
             "add rule inet t virtual-addresses ip daddr 240.0.0.1 dnat ip to 100.100.7.4",

@@ -1,13 +1,15 @@
 //! Keeps the virtual addresses in the namespaces of jobs up to date.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
 
 use host_types::JobId;
 use nix::unistd::Pid;
 
 use super::Owner;
+use crate::core::firewall;
 use crate::core::name::{End, JOB_LINK, mac};
-use crate::core::virtual_address::{self, Backends};
+use crate::core::virtual_address::{self, Backends, DOCKER_RESOLVER};
 use crate::error::NetError;
 use crate::netns::Netns;
 use crate::nft;
@@ -35,11 +37,14 @@ impl Owner {
         }
         // The job may have ended, and its pid may belong to another process.
         let Some(netns) = known.pid.and_then(|pid| Netns::foreign(Pid::from_raw(pid)).ok()) else { return Ok(()) };
-        let link = netns.within(|| self.netlink.beside())??.link(JOB_LINK)?;
-        if link.is_none_or(|link| link.mac != mac(End::Job, address)) {
+        let inside = netns.within(|| self.netlink.beside())??;
+        if inside.link(JOB_LINK)?.is_none_or(|link| link.mac != mac(End::Job, address)) {
             return Ok(());
         }
-        let ops = virtual_address::replace(desired.unwrap_or(&Backends::new()));
+        // A packet from a loopback address could not leave the namespace after its translation.
+        inside.set_local_source(DOCKER_RESOLVER, address)?;
+        let resolver = SocketAddrV4::new(self.options.gateway(), self.options.dns_port);
+        let ops = desired.map_or_else(firewall::remove, |backends| virtual_address::replace(backends, resolver));
         netns.within(|| nft::apply(&self.options.table, &ops))??;
         match desired.cloned() {
             Some(backends) => self.virtual_addresses.applied.insert(job.clone(), backends),

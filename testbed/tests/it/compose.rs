@@ -175,6 +175,8 @@ fn services(laptop: &Laptop<'_>) {
     has(&variables.ok(), &["app.mode=test\n"]);
     let script = "hostname; cat /etc/motd; echo $PORT; stat -fc %T /scratch; wget -qO- http://backend.local:5000";
     assert_eq!(laptop.inside("shop-db", script).ok(), "store\nwelcome\ntmpfs\none\n");
+    has(&laptop.inside("shop-web", "nslookup -type=a api. 127.0.0.11").ok(), &["Address: 24"]);
+    let _ = laptop.inside("shop-web", "nc -w 5 127.0.0.11 53 -e true").ok();
     assert_eq!(laptop.host.inside("curl", &["-s", "http://127.0.0.1:3222/"]).ok(), "hello\n");
     assert_eq!(laptop.host.json(&["route", "-a", "shop-db"]), json!([]));
 }
