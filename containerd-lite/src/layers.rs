@@ -37,6 +37,7 @@ mod unpack;
 
 pub use image::archive::TarLimits;
 pub use unpack::UnpackError;
+pub(crate) use unpack::unpack_volume;
 
 /// Directory name suffix of an image layer.
 const IMAGE: &str = "-image";

@@ -29,6 +29,7 @@ use crate::shim::call;
 use crate::shim::wire::{AttachRequest, ExecRequest, Request};
 use crate::supervisor::JobView;
 
+mod fill;
 mod log;
 mod moves;
 mod probes;
@@ -75,6 +76,7 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .on(&endpoints::BUILD_SETTINGS, |agent, call, ()| build_settings(agent, call))
         .on(&endpoints::VOLUMES, |agent, call, ()| volumes::list(agent, call))
         .lines(&endpoints::VOLUME_CREATE, volumes::create)
+        .raw(&endpoints::VOLUME_FILL, fill::volume)
         .lines(&endpoints::VOLUME_FORK, volumes::fork)
         .on(&endpoints::REFLINKS, |agent, _, ()| volumes::has_reflinks(agent))
         .on(&endpoints::VOLUME_RENAME, |agent, call, to| rename::volume(agent, call, &to))

@@ -4,8 +4,10 @@
 
 mod moves;
 mod standby;
+pub(crate) mod upload;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -39,13 +41,16 @@ pub(crate) struct Volume {
 enum Verb {
     /// List volumes and snapshots, with their size and their users
     List,
-    /// Create a volume, empty or from a snapshot
+    /// Create a volume: empty, from a snapshot, or with local files
     Create {
         /// Volume name
         name: String,
         /// Snapshot to copy, as VOLUME@SNAPSHOT
         #[arg(long, value_name = "SNAPSHOT")]
         from: Option<String>,
+        /// Local directory or tar archive whose files it starts with, with their owners and modes
+        #[arg(long, value_name = "PATH", conflicts_with = "from")]
+        files: Option<PathBuf>,
         /// Host for the volume and the jobs that use it; default: the one with the most free space
         #[arg(long)]
         host: Option<String>,
@@ -121,9 +126,12 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
     let patient = controller.clone().timeout(Some(QUIET_MAX));
     match args.verb.unwrap_or(Verb::List) {
         Verb::List => list(context, &patient, &app),
-        Verb::Create { name, from, host } => {
+        Verb::Create { name, from, files, host } => {
             let (from, host) = (from.unwrap_or_default(), host.unwrap_or_default());
-            create(&patient, &app, &name, &NewAppVolume { from, host, ..NewAppVolume::default() })?;
+            match files {
+                Some(path) => upload::fill(&controller, app.id.as_str(), &name, &host, &path)?,
+                None => drop(create(&patient, &app, &name, &NewAppVolume { from, host, ..NewAppVolume::default() })?),
+            }
             term::out(&format!("Created {name}"));
             term::note(&format!(
                 "next: `slipway volume attach {name} TYPE PATH`, or `slipway run --volume {name}:PATH -- COMMAND`"

@@ -28,6 +28,8 @@ use crate::limits::{NEEDS_BYTES_MAX, USER_RANGE, WHITEOUT_BYTES_MAX};
 
 /// Bytes written between checks of free space.
 const SPACE_CHECK_BYTES: u64 = 64 << 20;
+/// The space that an entry takes besides its contents, so that empty files cannot fill a disk unnoticed.
+const ENTRY_BYTES: u64 = 4096;
 /// The owner of files whose uid is outside a job's id range.
 const NOBODY: u32 = 65_534;
 
@@ -53,6 +55,8 @@ pub enum UnpackError {
 struct Unpacker<'a> {
     root: OwnedFd,
     form: LayerForm,
+    root_entry: RootEntry,
+    /// The bytes written, with a block for each entry.
     bytes: u64,
     check_space: &'a dyn Fn() -> Result<(), DiskError>,
     /// Names of whiteouts, and their bytes together.
@@ -75,6 +79,33 @@ pub(super) fn unpack(
     limits: TarLimits,
     check_space: &dyn Fn() -> Result<(), DiskError>,
 ) -> Result<Needs, UnpackError> {
+    unpack_with(content, dir, (form, RootEntry::Ignored), limits, check_space)
+}
+
+/// Unpack a tar of any size as the files of a volume.
+pub(crate) fn unpack_volume(
+    content: &mut dyn Read,
+    dir: &Path,
+    check_space: &dyn Fn() -> Result<(), DiskError>,
+) -> Result<(), UnpackError> {
+    let limits = TarLimits { entries: u64::MAX, bytes: u64::MAX };
+    unpack_with(content, dir, (LayerForm::Plain, RootEntry::Applied), limits, check_space).map(drop)
+}
+
+/// The treatment of the owner and the mode of a tar's entry `./`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RootEntry {
+    Ignored,
+    Applied,
+}
+
+fn unpack_with(
+    content: &mut dyn Read,
+    dir: &Path,
+    (form, root_entry): (LayerForm, RootEntry),
+    limits: TarLimits,
+    check_space: &dyn Fn() -> Result<(), DiskError>,
+) -> Result<Needs, UnpackError> {
     let make = |source: nix::Error| UnpackError::Make { name: ".".to_owned(), source: source.into() };
     let root = nix::fcntl::open(dir, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty());
     let root = root.map_err(make)?;
@@ -90,6 +121,7 @@ pub(super) fn unpack(
     let mut unpacker = Unpacker {
         root,
         form,
+        root_entry,
         bytes: 0,
         check_space,
         whiteouts: Vec::new(),
@@ -132,9 +164,15 @@ impl Unpacker<'_> {
             return self.remember(&name, whiteout);
         }
         let Some((parents, last)) = name.split() else {
-            // The root itself: its mode and owner are ours.
-            return if entry.kind == Kind::Directory { Ok(()) } else { Err(name.refuse("names no file").into()) };
+            return match (&entry.kind, self.root_entry) {
+                (Kind::Directory, RootEntry::Applied) => {
+                    self.directory(&name, &self.root, b".", entry.mode, owner(entry))
+                }
+                (Kind::Directory, RootEntry::Ignored) => Ok(()),
+                _ => Err(name.refuse("names no file").into()),
+            };
         };
+        self.count(ENTRY_BYTES)?;
         let parent = self.make_parents(&name, parents)?;
         self.settle(&name, &parent, last)?;
         let owner = owner(entry);
@@ -153,6 +191,13 @@ impl Unpacker<'_> {
             Kind::Device => Err(name.refuse("is a device").into()),
             Kind::Pipe => Err(name.refuse("is a pipe").into()),
         }
+    }
+
+    /// Count bytes that are about to be written, and check the free space at intervals.
+    fn count(&mut self, bytes: u64) -> Result<(), DiskError> {
+        let before = self.bytes;
+        self.bytes += bytes;
+        if before / SPACE_CHECK_BYTES == self.bytes / SPACE_CHECK_BYTES { Ok(()) } else { (self.check_space)() }
     }
 
     fn open_in_root(&self, path: &[u8], flags: OFlag) -> nix::Result<OwnedFd> {
@@ -273,11 +318,7 @@ impl Unpacker<'_> {
             if count == 0 {
                 return Ok(());
             }
-            let before = self.bytes;
-            self.bytes += count as u64;
-            if before / SPACE_CHECK_BYTES != self.bytes / SPACE_CHECK_BYTES {
-                (self.check_space)()?;
-            }
+            self.count(count as u64)?;
             let written = file.write_all(&buffer[..count]);
             written.map_err(|source| UnpackError::Make { name: name.text(), source })?;
         }

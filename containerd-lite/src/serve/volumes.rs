@@ -280,7 +280,7 @@ pub(super) fn has_reflinks(agent: &Agent) -> Result<bool, ApiError> {
 
 /// Record the volume's host in the cell, so that its jobs are placed here and it is deleted with its app. Returns
 /// the record if there was one.
-fn claim_home(agent: &Agent, name: &VolumeName) -> Result<Option<VolumeHome>, ApiError> {
+pub(super) fn claim_home(agent: &Agent, name: &VolumeName) -> Result<Option<VolumeHome>, ApiError> {
     let options = &agent.shared.options;
     let home = VolumeHome { blank: true, ..VolumeHome::on(options.host.clone()) };
     let txn = VOLUMES.put_in(Txn::new().if_absent(&VOLUMES.key(&[name.as_str()])), &[name.as_str()], &home);

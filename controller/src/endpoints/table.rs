@@ -168,6 +168,7 @@ fn with_storage(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::VOLUME_RESTORE, |c, call, body| scheduled_backups::restore_volume(c, call, &body))
         .on(&endpoints::STORAGE, |c, call, ()| storage::list(c, call))
         .lines(&endpoints::VOLUME_CREATE, |c, call, body, out| storage::create(c, call, &body, out))
+        .raw(&endpoints::VOLUME_FILL, storage::fill)
         .on(&endpoints::VOLUME_DELETE, |c, call, ()| storage::delete(c, call))
         .on(&endpoints::VOLUME_MOVE_START, |c, call, body| volumes::moves::start(c, call, &body))
         .on(&endpoints::VOLUME_MOVE_CANCEL, |c, call, ()| volumes::moves::cancel(c, call))

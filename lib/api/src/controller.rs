@@ -462,6 +462,8 @@ endpoints! {
     /// Create a volume, empty or from a snapshot, or restore an existing volume from a snapshot. Streams progress, then
     /// the volume.
     VOLUME_CREATE: put "/apps/:app/volumes/:volume", Needs::App(Role::AppDeploy), NewAppVolume => Lines<VolumeProgress>;
+    /// Create a volume, or fill an empty one, with the files of a tar archive, which may be compressed. The volume gets all of them or none.
+    VOLUME_FILL: put "/apps/:app/volumes/:volume/files" ["host"], Needs::App(Role::AppDeploy), Raw => Raw;
     /// Delete a volume that no job uses. It stays in the trash, unless the query `purge` is set.
     VOLUME_DELETE: delete "/apps/:app/volumes/:volume" ["purge"], Needs::App(Role::AppAdmin), () => Deleted;
     /// Start to move a volume to another host, with its snapshots and the other volumes of its jobs. It continues without the client.

@@ -59,6 +59,8 @@ pub const BUILD_SETTINGS: Endpoint<(), BuildSettings> = Endpoint::get("/host/bui
 pub const VOLUMES: Endpoint<(), Vec<Volume>> = Endpoint::get("/host/volumes");
 /// Create a volume, empty or from a snapshot. Streams progress, then the volume.
 pub const VOLUME_CREATE: Endpoint<NewVolume, Lines<VolumeProgress>> = Endpoint::put("/host/volumes/:volume");
+/// Create a volume, or fill an empty one, with the files of a tar. The volume gets all of them or none.
+pub const VOLUME_FILL: Endpoint<Raw, Raw> = Endpoint::put("/host/volumes/:volume/files");
 /// Fill a volume that is recorded as blank on this host with a point-in-time copy of the volume in the body. Streams progress, then
 /// the volume. It does nothing if the volume has a directory.
 pub const VOLUME_FORK: Endpoint<VolumeName, Lines<VolumeProgress>> = Endpoint::post("/host/volumes/:volume/fork");

@@ -10,8 +10,8 @@ use api::controller::{Deleted, NewAppVolume, Storage};
 use api::host::{self as host_api, NewSnapshot, NewVolume, SnapshotRef, VolumeProgress};
 use api::objects::VOLUME_MOVES;
 use api::overview::{ANSWER_MAX, ask_all};
-use rpc::client::{LineReader, Polled};
-use rpc_server::serve::{Call, LineWriter};
+use rpc::client::{Body, LineReader, Polled};
+use rpc_server::serve::{Call, Exchange, LineWriter};
 use stdx::IntoTree as _;
 use types::app::App;
 use types::host::HostState;
@@ -123,17 +123,57 @@ pub(crate) fn create(
     let volume = full(&app, name)?;
     check_not_moving(&controller.store, &app.id, &volume)?;
     let from = if new.from.is_empty() { None } else { Some(origin(controller, &app, &new.from)?) };
-    let (from, place) = from.map_or((None, None), |(from, host)| (Some(from), Some(host)));
-    let there = home(controller, &volume)?;
-    if there.is_none() && homes(controller, &app)?.len() >= VOLUMES_MAX {
-        let text = format!("{} has {VOLUMES_MAX} volumes, and no app may have more", app.name);
-        return Err(Fault::OverLimit.error(text).hint("use an existing one: `slipway volume` lists them"));
-    }
+    let (from, snapshot_host) = from.map_or((None, None), |(from, host)| (Some(from), Some(host)));
+    let there = home_within_limit(controller, &app, &volume)?;
     if !new.from_job.is_empty() {
         let made = from_job::reserve(controller, &app, &volume, new)?;
         audit::note(controller, call, Some(&app.id), format!("volume {name} from job {}", new.from_job));
         return out.send(&made);
     }
+    let host = place(controller, name, there, snapshot_host, &new.host)?;
+    let body = NewVolume { from, replace: new.replace };
+    let client = hosts::client(controller, &host).timeout(Some(COPY_QUIET_MAX));
+    let lines = client.lines(&host_api::VOLUME_CREATE, &[volume.as_str()], &[], &body);
+    let last = pass_on(&host, lines.map_err(|error| hosts::told(&host, error))?, out)?;
+    audit::note(controller, call, Some(&app.id), format!("volume {name}"));
+    out.send(&last)
+}
+
+/// `PUT /apps/:app/volumes/:volume/files`
+pub(crate) fn fill(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
+    let app = controller.app(call.param(0))?.value;
+    let name = call.param(1);
+    let volume = full(&app, name)?;
+    hosts::need_failover(&controller.store, "uploads to volumes")?;
+    check_not_moving(&controller.store, &app.id, &volume)?;
+    let there = home_within_limit(controller, &app, &volume)?;
+    let host = place(controller, name, there, None, call.query("host").unwrap_or_default())?;
+    let (client, endpoint) = (hosts::client(controller, &host).timeout(Some(COPY_QUIET_MAX)), &host_api::VOLUME_FILL);
+    let sent =
+        client.request(&endpoint.method, &endpoint.fill(&[volume.as_str()]), &[], Body::Reader(&mut exchange.body()));
+    sent.map_err(|error| hosts::told(&host, error))?;
+    audit::note(controller, call, Some(&app.id), format!("volume {name} from an upload"));
+    exchange.json(200, &serde_json::json!({}))
+}
+
+/// The host of a volume, unless it is new. A new one is refused if its app has the most that it may have.
+fn home_within_limit(controller: &Controller, app: &App, volume: &VolumeName) -> Result<Option<HostId>, ApiError> {
+    let there = home(controller, volume)?;
+    if there.is_none() && homes(controller, app)?.len() >= VOLUMES_MAX {
+        let text = format!("{} has {VOLUMES_MAX} volumes, and no app may have more", app.name);
+        return Err(Fault::OverLimit.error(text).hint("use an existing one: `slipway volume` lists them"));
+    }
+    Ok(there)
+}
+
+/// The host on which a volume is created: its earlier one, that of its snapshot, or the requested one.
+fn place(
+    controller: &Controller,
+    name: &str,
+    there: Option<HostId>,
+    snapshot_host: Option<HostId>,
+    wanted: &str,
+) -> Result<HostId, ApiError> {
     if let Some(host) = &there
         && is_removed(controller, host)?
     {
@@ -143,20 +183,14 @@ pub(crate) fn create(
             "`slipway volume restore {name} --from-backup` restores it; after `slipway volume delete {name}` it can be created again"
         )));
     }
-    let host = match there.or(place) {
-        Some(host) if new.host.is_empty() || new.host == host.as_str() => host,
+    match there.or(snapshot_host) {
+        Some(host) if wanted.is_empty() || wanted == host.as_str() => Ok(host),
         Some(host) => {
             let text = format!("volume {name} can only be on {host}, where it was, or where its snapshot is");
-            return Err(ApiError::new(Code::Conflict, text).hint("leave out the host"));
+            Err(ApiError::new(Code::Conflict, text).hint("leave out the host"))
         }
-        None => choose(controller, &new.host)?,
-    };
-    let body = NewVolume { from, replace: new.replace };
-    let client = hosts::client(controller, &host).timeout(Some(COPY_QUIET_MAX));
-    let lines = client.lines(&host_api::VOLUME_CREATE, &[volume.as_str()], &[], &body);
-    let last = pass_on(&host, lines.map_err(|error| hosts::told(&host, error))?, out)?;
-    audit::note(controller, call, Some(&app.id), format!("volume {name}"));
-    out.send(&last)
+        None => choose(controller, wanted),
+    }
 }
 
 /// `VOLUME@SNAPSHOT`, and where it is.
