@@ -309,7 +309,13 @@ fn mounts(spec: &JobSpec, resources: &RunResources) -> Vec<Mount> {
     let own = mounts.len();
     for (target, source) in &resources.volumes {
         let is_read_only = spec.container.as_ref().is_some_and(|container| container.read_only.contains(target));
-        mounts.push(bind(target, source, Ownership::Mapped, if is_read_only { read_only } else { harmless }));
+        let mut mount = bind(target, source, Ownership::Mapped, if is_read_only { read_only } else { harmless });
+        if let Some(path) = spec.subpath(target) {
+            // Other jobs write to the volume, and may put links on the way.
+            let tree = Root::Dir { path: source.clone(), ownership: Ownership::Mapped };
+            mount.kind = MountKind::Subtree { tree, path: path.into() };
+        }
+        mounts.push(mount);
     }
     for (target, size_bytes) in spec.container.iter().flat_map(|container| &container.tmpfs) {
         let kind = MountKind::Tmpfs { size_bytes: *size_bytes, mode: 0o1777 };

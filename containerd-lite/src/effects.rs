@@ -214,7 +214,12 @@ impl Tools {
         let layers = if spec.layer_form == LayerForm::Image { self.patched(&claim.job, layers)? } else { layers };
         // Elsewhere than in a slug, the stack's files belong to root, and would make the volume useless to the job.
         for mount in spec.volumes.iter().filter(|mount| spec.image.is_some() || mount.path.starts_with("/app/")) {
-            self.volumes.seed(&mount.volume, &layers, &mount.path)?;
+            if spec.subpath(&mount.path).is_none() {
+                self.volumes.seed(&mount.volume, &layers, &mount.path)?;
+            }
+        }
+        for (mount, path) in spec.volumes.iter().filter_map(|mount| Some((mount, spec.subpath(&mount.path)?))) {
+            self.volumes.ensure_subpath(&mount.volume, path, (spec.uid, spec.gid))?;
         }
         let sight = (self.sight)(&spec.app_name);
         if spec.platform == PlatformAccess::Sockets {

@@ -68,12 +68,20 @@ pub fn plan<C: Borrow<Claim>>(claims: &BTreeMap<JobId, C>, jobs: &BTreeMap<JobId
 
 /// The volumes that a job can write to.
 pub fn written(spec: &JobSpec) -> impl Iterator<Item = &VolumeName> {
+    written_parts(spec).map(|(volume, _)| volume)
+}
+
+/// The same, each with the directory of it that the job mounts.
+fn written_parts(spec: &JobSpec) -> impl Iterator<Item = (&VolumeName, Option<&str>)> {
     let is_read_only = |path| spec.container.as_ref().is_some_and(|container| container.read_only.contains(path));
-    spec.volumes.iter().filter(move |mount| !is_read_only(&mount.path)).map(|mount| &mount.volume)
+    spec.volumes
+        .iter()
+        .filter(move |mount| !is_read_only(&mount.path))
+        .map(|mount| (&mount.volume, spec.subpath(&mount.path)))
 }
 
 /// Whether a service is to be the only writer of a volume whose previous writer has not exited yet, whatever stops that one.
-/// A volume on which another service stays is shared by choice.
+/// A volume on which another service stays is shared by choice, if both mount the same directory of it.
 fn waits_for_volume<C: Borrow<Claim>>(
     new: &Claim,
     claims: &BTreeMap<JobId, C>,
@@ -85,11 +93,11 @@ fn waits_for_volume<C: Borrow<Claim>>(
     };
     let stays = |claim: &Claim| claim.spec.lifecycle == Lifecycle::Service && !is_leaving(&claim.job);
     let is_being_left = |volume| jobs.iter().any(|(id, job)| job.writes.contains(volume) && is_leaving(id));
-    let is_shared = |volume| {
+    let is_shared = |part| {
         let mut others = claims.values().map(Borrow::borrow).filter(|other: &&Claim| other.job != new.job);
-        others.any(|other| stays(other) && written(&other.spec).any(|own| own == volume))
+        others.any(|other| stays(other) && written_parts(&other.spec).any(|own| own == part))
     };
-    stays(new) && written(&new.spec).any(|volume| is_being_left(volume) && !is_shared(volume))
+    stays(new) && written_parts(&new.spec).any(|part| is_being_left(part.0) && !is_shared(part))
 }
 
 fn stronger(wanted: StopOrder, taken: Option<StopOrder>) -> bool {

@@ -31,6 +31,7 @@ mod seed;
 pub mod snapshots;
 pub mod staging;
 pub mod standby;
+mod subpath;
 #[expect(unsafe_code, reason = "no crate that we use wraps this system call")]
 mod sys;
 pub mod transfer;

@@ -64,7 +64,7 @@ pub struct Presence {
     /// Whether its version knows previews. An earlier one would ignore their passwords, and drop their fields from records.
     #[serde(default)]
     pub has_previews: bool,
-    /// Whether its version knows replicated Redis and MariaDB, standby volumes and the name server.
+    /// Whether its version knows replicated Redis and MariaDB, standby volumes, the name server, and uploads to and subpaths of volumes.
     #[serde(default)]
     pub has_failover: bool,
 }

@@ -38,6 +38,9 @@ pub struct Container {
     /// The paths of the volumes that are mounted read-only.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub read_only: BTreeSet<String>,
+    /// The mounts that show a directory of their volume, as a map from mount path to that directory. A missing one is created.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub subpaths: BTreeMap<String, String>,
     /// The volumes that belong to another app of the project, as a map from volume name to that app.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub volume_owners: BTreeMap<String, AppId>,

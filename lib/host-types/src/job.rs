@@ -257,6 +257,14 @@ pub struct Resources {
     pub scratch_bytes: Option<u64>,
 }
 
+impl JobSpec {
+    /// The directory of its volume that the mount at `path` shows, unless it shows all of it.
+    #[must_use]
+    pub fn subpath(&self, path: &str) -> Option<&str> {
+        self.container.as_ref()?.subpaths.get(path).map(String::as_str)
+    }
+}
+
 /// A volume mounted in a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VolumeMount {

@@ -68,6 +68,9 @@ fn plan_gives_a_volume_to_its_only_writer_after_the_previous_one_has_exited() {
     };
     let drain = Some(StopOrder::Drain);
     assert!(!starts(&[service("h-old", drain)], &[writing("h-old", None)]), "stopped by the scheduler");
+    let mut neighbour = service("h-other", None);
+    neighbour.1.spec.container.get_or_insert_default().subpaths.insert("/data".to_owned(), "other".to_owned());
+    assert!(!starts(&[service("h-old", drain), neighbour], &[writing("h-old", None)]), "beside another directory");
     assert!(!starts(&[service("h-old", None)], &[writing("h-old", drain)]), "stopped on the host");
     assert!(!starts(&[], &[writing("h-old", None)]), "its claim is gone");
     let one_off = mounting("h-run", Lifecycle::Batch, None);

@@ -206,6 +206,7 @@ impl<'a> Inputs<'a> {
             mounts: own.files.iter().flat_map(|files| files.paths.clone()).collect(),
             tmpfs: own.tmpfs.clone(),
             read_only: BTreeSet::new(),
+            subpaths: BTreeMap::new(),
             volume_owners: BTreeMap::new(),
             check_is_optional: serves && check_is_optional,
         };

@@ -52,12 +52,17 @@ pub(super) fn container(field: &str, container: &Container) -> Result<(), Invali
         ("mounts", container.mounts.len(), FILES_MAX),
         ("tmpfs", container.tmpfs.len(), VOLUMES_MAX),
         ("read_only", container.read_only.len(), VOLUMES_MAX),
+        ("subpaths", container.subpaths.len(), VOLUMES_MAX),
         ("volume_owners", container.volume_owners.len(), VOLUMES_MAX),
     ];
     if let Some((part, _, max)) = lists.into_iter().find(|(_, count, max)| count > max) {
         return Err(Invalid::new(named(part), format!("has more than {max} entries")));
     }
     container.mounts.iter().try_for_each(|path| mount_path(&named("mounts"), path))?;
+    let is_name = |part: &str| !["", ".", ".."].contains(&part) && !part.contains('\0');
+    if container.subpaths.values().any(|path| path.len() > PATH_BYTES_MAX || !path.split('/').all(is_name)) {
+        return Err(Invalid::new(named("subpaths"), "must be relative paths inside their volumes, without . and .."));
+    }
     container.tmpfs.keys().try_for_each(|path| mount_path(&named("tmpfs"), path))?;
     match container.tmpfs.values().any(|bytes| *bytes == 0) {
         true => Err(Invalid::new(named("tmpfs"), "must give each path a size")),

@@ -15,6 +15,7 @@ use crate::limits::TCP_ROUTES_MAX;
 use crate::operations::compose::execute::{self, of_service};
 use crate::operations::compose::{accounts, observe};
 use crate::records::apps::{blank, names, services};
+use crate::records::cluster::hosts;
 use crate::records::jobs::template::service_name;
 use crate::records::permissions;
 use crate::records::state::Controller;
@@ -158,6 +159,9 @@ fn check_release(controller: &Controller, app: &App, spec: &ComposeService, targ
     let release = target.release(empty_release(app));
     validate::release(&release)?;
     validate::counts(&release, &target.counts())?;
+    if target.spec.container.as_ref().is_some_and(|container| !container.subpaths.is_empty()) {
+        hosts::need_failover(&controller.store, "mounts of a volume's directories")?;
+    }
     let artifacts = controller.artifacts(&release)?;
     images::check_release(&release, &artifacts).map_err(|error| error.hint("give the service a `command`"))?;
     // A number is always valid, and a lookup reads layers.
