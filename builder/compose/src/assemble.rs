@@ -11,7 +11,7 @@ use crate::reader::{Reader, is_remote};
 use crate::{Error, keys};
 
 /// The sections that `include` imports.
-const IMPORTED: [&str; 6] = ["services", "networks", "volumes", "secrets", "configs", "models"];
+const IMPORTED: [&str; 7] = ["services", "networks", "volumes", "secrets", "configs", "models", "x-slipway"];
 
 /// An interpolated document.
 struct Document {

@@ -64,6 +64,10 @@ fn is_repeated(one: &mut Finding, other: &mut Finding) -> bool {
         && service(one) == service(other)
 }
 
+fn mounted(mount: &Mount) -> ComposeVolume {
+    ComposeVolume { path: mount.target.clone(), read_only: mount.read_only, ..ComposeVolume::default() }
+}
+
 fn millis(time: Option<Duration>) -> Option<u64> {
     time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
@@ -229,12 +233,33 @@ impl Converter<'_> {
     /// Adds a volume or a tmpfs to `spec`. For a bind mount, it returns the source instead.
     pub fn mount<'m>(&mut self, key: &str, mount: &'m Mount, spec: &mut ComposeService) -> Option<&'m Path> {
         match &mount.kind {
-            MountKind::Volume { source, nocopy } => {
-                let path = mount.target.clone();
-                spec.volumes.push(ComposeVolume { source: source.clone(), path, read_only: mount.read_only });
+            MountKind::Volume { source, nocopy, subpath } => {
+                let volume = source.as_ref().and_then(|key| Some((key, self.project.volumes.get(key)?)));
+                let named = volume.filter(|(key, volume)| volume.name != format!("{}_{key}", self.project.name));
+                spec.volumes.push(ComposeVolume {
+                    source: source.clone(),
+                    name: named.map(|(_, volume)| volume.name.clone()),
+                    subpath: subpath.clone(),
+                    has_files: volume.is_some_and(|(_, volume)| volume.from.is_some()),
+                    ..mounted(mount)
+                });
                 if *nocopy {
                     self.note(key, "nocopy has no effect: a new volume starts with the image's files");
                 }
+            }
+            MountKind::Outside { source, name } => {
+                let has_files = self.project.is_copied(source);
+                if !has_files
+                    && !self.project.written().any(|other| other.starts_with(source) || source.starts_with(other))
+                {
+                    let text = format!(
+                        "{name} is outside the project, and no service writes to it; to copy its files into a volume, add `x-slipway: {{copy: [{name}]}}`"
+                    );
+                    self.check(key, Err::<(), _>(text));
+                }
+                // A controller that would take the path for a key refuses a request with a name.
+                let name = Some(name.clone());
+                spec.volumes.push(ComposeVolume { source: name.clone(), name, has_files, ..mounted(mount) });
             }
             MountKind::Tmpfs { size, mode } => {
                 // `shm_size` takes precedence.

@@ -59,6 +59,7 @@ pub(crate) fn project(
         project.services.insert((*name).to_owned(), service);
     }
     decoder.objects(project)?;
+    decoder.copied(project);
     record_locations(root, &mut project.locations);
     project.locations.append(&mut decoder.locations);
     check_cycles(project)
@@ -107,7 +108,13 @@ impl<'a> Decoder<'a, '_> {
             let field = self.defined("volumes", key, self.root)?;
             keys::report(self.reader, &field, keys::VOLUME);
             let (name, external) = identity(&project.name, key, &field)?;
-            project.volumes.insert(key.clone(), Volume { name, external });
+            let from = field.get("x-slipway.from").map(|path| self.reader.path(path.node, path.text()));
+            if external && from.is_none() {
+                let text = "is created in the cluster, without the files of Docker's volume";
+                let hint = "To bring them, name a directory or a tar archive: `x-slipway: {from: PATH}`.";
+                self.reader.notes.push(field.finding(text).with_hint(hint));
+            }
+            project.volumes.insert(key.clone(), Volume { name, external, from });
         }
         let secrets = services()
             .flat_map(|service| service.build.iter().flat_map(|build| &build.secrets).chain(&service.secrets));

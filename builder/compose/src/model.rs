@@ -3,7 +3,7 @@
 //! The JSON has the field names of the Compose specification. It contains the values of variables, but not those of secrets.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Serialize, Serializer};
@@ -41,6 +41,9 @@ pub struct Project {
     /// The local paths that those services mount writable.
     #[serde(skip)]
     pub written_by_disabled: Vec<PathBuf>,
+    /// The local directories that become volumes with their files.
+    #[serde(skip)]
+    pub copied: Vec<PathBuf>,
     /// All keys that cannot be honoured. A project with any of them must not be deployed.
     #[serde(skip)]
     pub refusals: Vec<Finding>,
@@ -53,6 +56,22 @@ pub struct Project {
 }
 
 impl Project {
+    /// The local paths that the services of all profiles mount writable.
+    pub fn written(&self) -> impl Iterator<Item = &Path> {
+        let mounts = self.services.values().flat_map(|service| &service.volumes).filter(|mount| !mount.read_only);
+        let sources = mounts.filter_map(|mount| match &mount.kind {
+            MountKind::Bind { source } | MountKind::Outside { source, .. } => Some(source),
+            _ => None,
+        });
+        sources.chain(&self.written_by_disabled).map(PathBuf::as_path)
+    }
+
+    /// Whether a local directory becomes a volume with its files.
+    #[must_use]
+    pub fn is_copied(&self, path: &Path) -> bool {
+        self.copied.iter().any(|copied| path.starts_with(copied))
+    }
+
     /// Returns a finding about a key, at the place of that key or of its nearest parent that a file has.
     pub fn finding(&self, key: &str, message: impl Into<String>) -> Finding {
         let mut parents = key.rmatch_indices(['.', '[']).map(|(end, _)| &key[..end]);
@@ -259,11 +278,23 @@ pub enum MountKind {
         /// Whether a new volume starts empty, without the image's files.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         nocopy: bool,
+        /// The directory of the volume to mount.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        subpath: Option<String>,
     },
     /// A file or directory inside the project, unless the mount is refused. It may not exist yet.
     Bind {
         /// The local path.
         source: PathBuf,
+    },
+    /// A directory for data outside the project, which becomes a volume.
+    #[serde(rename = "bind")]
+    Outside {
+        /// The local path.
+        source: PathBuf,
+        /// The same in a form that does not depend on the machine: from the project's directory, the root or `~`.
+        #[serde(skip)]
+        name: String,
     },
     /// A file system in memory.
     Tmpfs {
@@ -424,6 +455,9 @@ pub struct Volume {
     /// Whether it must exist before the project starts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub external: bool,
+    /// The local directory or tar archive whose files it starts with.
+    #[serde(skip)]
+    pub from: Option<PathBuf>,
 }
 
 fn duration<S: Serializer>(value: &Option<Duration>, serializer: S) -> Result<S::Ok, S::Error> {

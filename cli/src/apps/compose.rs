@@ -19,7 +19,7 @@ use compose::{Disk, Finding, Project};
 use rpc::client::Body;
 use rpc::{CallError, Client};
 use types::ApiError;
-use types::compose::{ComposeAction, ComposeEvent, ComposeImageOrder, ComposePlan, ComposeStatus};
+use types::compose::{ComposeAction, ComposeEvent, ComposeFilesOrder, ComposeImageOrder, ComposePlan, ComposeStatus};
 
 use self::request::Request;
 use crate::data::resource::operation::explain_old_controller;
@@ -263,6 +263,7 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
     let services = loop {
         match follow(&controller, &plan, &request)? {
             Outcome::Done(services) => break services,
+            Outcome::Files(order) => upload(&controller, &project, &order)?,
             Outcome::Images(orders) => {
                 images::provide(context, &controller, (&project, &plan), flags.pull, &orders, &mut request)?
             }
@@ -274,11 +275,20 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
     show::services(context, name, &services)
 }
 
+fn upload(controller: &Client, project: &Project, order: &ComposeFilesOrder) -> Result<()> {
+    let path =
+        mounts::first_files(project, &order.source).context("the controller asks for files that the project lacks")?;
+    term::note(&format!("copying {} to the volume {} of {}", path.display(), order.volume, order.app));
+    let host = order.host.as_ref().map_or("", types::HostId::as_str);
+    crate::data::volume::upload::fill(controller, order.app.as_str(), &order.volume, host, &path)
+}
+
 /// The temporary errors after which a run is followed again. Each restart of a controller causes one.
 const REFUSALS_MAX: u32 = 10;
 
 enum Outcome {
     Images(BTreeMap<String, ComposeImageOrder>),
+    Files(ComposeFilesOrder),
     Done(Vec<ComposeStatus>),
 }
 
@@ -296,6 +306,7 @@ fn follow(controller: &Client, plan: &ComposePlan, request: &Request) -> Result<
                     term::note(&format!("{service}: {text}"));
                 }
                 Ok(ComposeEvent::Images(orders)) => return Ok(Outcome::Images(orders)),
+                Ok(ComposeEvent::Files(order)) => return Ok(Outcome::Files(order)),
                 Ok(ComposeEvent::Done(services)) => return Ok(Outcome::Done(services)),
                 // A keep-alive, or an event of a newer version.
                 Ok(_) | Err(CallError::Decode { .. }) => {}

@@ -8,6 +8,7 @@
 //! | Create | Create the missing apps, without jobs |
 //! | Image | The client pulls or builds the images. Running services have not been touched yet |
 //! | Prepare | Add names and links, and remove the routes of ports that are closed |
+//! | Fill | The client uploads the first files of new volumes |
 //! | Handover | Stop the services whose volumes others take over, and wait until their jobs have exited |
 //! | Start | In the order of `depends_on`: provision, deploy, scale and change routes |
 //! | Finish | Remove the names and links that only replaced jobs needed |
@@ -22,6 +23,7 @@ mod state;
 mod steps;
 mod target;
 mod undo;
+mod volume_names;
 mod volumes;
 
 pub use managed::NewDatabase;

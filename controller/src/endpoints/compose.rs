@@ -73,6 +73,9 @@ pub(crate) fn up(
     };
     match id.map(|id| await_end(controller, call, &id, report)).transpose()? {
         Some(ComposeWork::Up(up)) if !up.images.is_empty() => out.send(&ComposeEvent::Images(up.images)),
+        Some(ComposeWork::Up(up)) if up.files.is_some() => {
+            up.files.map_or(Ok(()), |order| out.send(&ComposeEvent::Files(order)))
+        }
         _ => out.send(&ComposeEvent::Done(list(controller, call)?)),
     }
 }

@@ -38,7 +38,9 @@ fn convert_service(converter: &mut Converter<'_>) -> ComposeService {
     let mut local = Vec::new();
     for (index, mount) in service.volumes.iter().enumerate() {
         let key = format!("volumes[{index}]");
-        local.extend(converter.mount(&key, mount, &mut spec).map(|_| key));
+        let before = spec.volumes.len();
+        let is_bind = converter.mount(&key, mount, &mut spec).is_some();
+        local.extend((is_bind || spec.volumes[before..].iter().any(|volume| volume.has_files)).then_some(key));
     }
     for (index, reference) in service.secrets.iter().enumerate() {
         match converter.project.secrets.get(&reference.source).filter(|secret| secret.file.is_none()) {
@@ -102,6 +104,7 @@ pub(super) fn up(request: &Request<'_>, form: &Form, progress: &mut Progress<'_,
                 ComposeEvent::Done(_) => {
                     return Ok(Outcome::Go(format!("Deployed {name}"), format!("/?search={name}")));
                 }
+                ComposeEvent::Files(_) => return Err(ApiError::invalid("file", NEEDS_FILES)),
                 ComposeEvent::Images(orders) => {
                     for (service, spec) in &mut body.services {
                         let Some(order) = orders.get(service) else { continue };

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::app::{ImageHealthcheck, Map, Stopping};
-use crate::id::{AppName, ArtifactId, Digest, ReleaseId};
+use crate::id::{AppName, ArtifactId, Digest, HostId, ReleaseId};
 use crate::job::Resources;
 
 /// The metadata key of an app with the name of its project.
@@ -130,9 +130,18 @@ pub struct ComposePort {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ComposeVolume {
-    /// The volume's name in the project, or the relative path of a directory, which starts with `./`. Absent for a volume that only
-    /// this service uses.
+    /// The volume's key in the project, or the path of a directory, which starts with `./`, `../`, `/` or `~/`. Absent for a volume
+    /// that only this service uses.
     pub source: Option<String>,
+    /// Docker's name for the volume, which identifies it. Default: `PROJECT_SOURCE`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The directory of the volume to mount. Default: all of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subpath: Option<String>,
+    /// Whether the client has files that the volume starts with.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub has_files: bool,
     /// The mount path.
     pub path: String,
     /// Whether writes are forbidden.
@@ -226,6 +235,8 @@ pub enum ComposeEvent {
     },
     /// The last line if images are missing, by service. The client pulls or builds them, and repeats the request with their artifacts.
     Images(BTreeMap<String, ComposeImageOrder>),
+    /// The last line if a volume lacks its first files. The client uploads them, and repeats the request.
+    Files(ComposeFilesOrder),
     /// The last line after a success.
     Done(Vec<ComposeStatus>),
 }
@@ -238,6 +249,20 @@ pub struct ComposeImageOrder {
     /// For a build, an undeployed release whose config variables are the build's settings and secrets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseId>,
+}
+
+/// A volume whose first files the client must upload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeFilesOrder {
+    /// The `source` of the volume in the request.
+    pub source: String,
+    /// The app that owns the volume.
+    pub app: AppName,
+    /// The volume's name in that app.
+    pub volume: String,
+    /// The host of the volumes that it must be beside.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostId>,
 }
 
 /// The state of one service.

@@ -357,6 +357,66 @@ fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource(
     hosts.purge();
 }
 
+/// The data of a project that has run with Docker.
+const MOVED: &str = r#"
+name: moved
+x-slipway: {copy: [./data]}
+x-base: &base {image: "box:1", command: "httpd -f -p 80", expose: [80], stop_grace_period: 0s}
+services:
+  app: {<<: *base, volumes: ["./data:/data", "store:/store", "/srv/moved:/outside"]}
+  files: {<<: *base, user: app, volumes: ["./data/uploads:/srv", "./data/new/er:/new"]}
+volumes:
+  store: {name: "notes_${STAGE:-live}", x-slipway: {from: store.tar.gz}}
+"#;
+
+#[test]
+fn cluster_compose_volumes_start_with_local_files_and_are_identified_as_with_docker() {
+    let mut hosts = Hosts::start(2);
+    let host = &hosts.hosts[0];
+    images::import(host, "box:1", &[images::busybox()], &json!({}));
+    let laptop = Laptop::new(host, "moved", "app-admin");
+    for (name, text) in [("compose.yaml", MOVED), ("data/uploads/a.txt", "photo\n"), ("store/kept", "kept\n")] {
+        laptop.write(name, text);
+    }
+    let prepare = "chown -R 1000:1001 data; chmod 750 data; mkfifo data/pipe; ln -s uploads/a.txt data/link
+        head -c 70M /dev/urandom > data/large; tar -czf whole -C store .; head -c 60 whole > store.tar.gz";
+    let _ = laptop.sh(prepare).ok();
+    has(&laptop.sh("slipway compose up").failed(), &["copying", "cannot unpack the files"]);
+    assert!(laptop.jobs("moved-app").is_empty(), "a service starts without its files");
+    let said = laptop.sh("mv whole store.tar.gz; slipway compose up 2>&1").ok();
+    has(&said, &["to the volume notes_live", "./data/uploads is inside ./data", "/srv/moved is outside the project"]);
+    assert_eq!(said.matches("copying").count(), 1, "{said}");
+    let script = "stat -c %u:%g:%a /data /data/uploads/a.txt; cat /data/link /store/kept; md5sum < /data/large";
+    let sum = laptop.sh("md5sum < data/large").ok();
+    assert_eq!(laptop.inside("moved-app", script).ok(), format!("1000:1001:750\n1000:1001:600\nphoto\nkept\n{sum}"));
+    let _ = laptop.inside("moved-files", "echo more >> /srv/a.txt; echo new > /new/b.txt").ok();
+    assert_eq!(laptop.inside("moved-app", "cat /data/uploads/a.txt /data/new/er/b.txt").ok(), "photo\nmore\nnew\n");
+    assert_eq!(laptop.said("compose up").matches(" unchanged ").count(), 2);
+
+    // A link in the volume leads to no directory of the host.
+    let _ = laptop
+        .inside(
+            "moved-app",
+            "echo live > /store/kept; mkdir /data/etc; mv /data/uploads /data/old; ln -s /etc /data/uploads",
+        )
+        .ok();
+    laptop.said("restart --app moved-files");
+    assert_eq!(laptop.inside("moved-files", "ls /srv").ok(), "");
+
+    has(&laptop.sh("STAGE=test slipway compose up 2>&1").ok(), &["stops mounting the volume notes_live at /store"]);
+    assert_eq!(laptop.inside("moved-app", "cat /store/kept").ok(), "kept\n");
+    laptop.write("compose.yaml", MOVED.replace("\"store:", "\"notes:").replace("  store:", "  notes:"));
+    laptop.said("compose up");
+    assert_eq!(laptop.inside("moved-app", "cat /store/kept").ok(), "live\n");
+
+    let create = "slipway volume create --app moved-app";
+    has(&laptop.sh(&format!("{create} notes_test --files store")).failed(), &["has files already"]);
+    has(&laptop.sh(&format!("{create} more --files absent")).failed(), &["cannot read absent"]);
+    has(&laptop.sh(&format!("{create} more --files store")).ok(), &["Created more"]);
+    drop(laptop);
+    hosts.purge();
+}
+
 /// It loads until the file `go` is in its volume, and counts its starts.
 const LOADING: &str = r#"
 services:

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Decoder, last_of_each};
 use crate::node::Field;
-use crate::{Error, FileKind, FileReference, Mount, MountKind, keys, units};
+use crate::{Error, FileKind, FileReference, Mount, MountKind, Project, keys, units};
 
 /// The host's files with its time zone, which many services mount out of habit.
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
@@ -12,6 +12,26 @@ const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 /// The options of a short form that only concern the host.
 const HOST_OPTIONS: [&str; 11] =
     ["z", "Z", "cached", "delegated", "consistent", "private", "rprivate", "shared", "rshared", "slave", "rslave"];
+
+/// The host's own files. An empty volume in their place would be of no use to a service.
+const SYSTEM_TREES: [&str; 14] = [
+    "/bin",
+    "/boot",
+    "/dev",
+    "/etc",
+    "/lib",
+    "/lib64",
+    "/proc",
+    "/run",
+    "/sbin",
+    "/sys",
+    "/tmp/.X11-unix",
+    "/usr",
+    "/var/lib/docker",
+    "/var/run",
+];
+/// The same, where a directory below may be a service's own.
+const SYSTEM_DIRECTORIES: [&str; 7] = ["/home", "/mnt", "/root", "/tmp", "/var", "/var/lib", "/var/log"];
 
 /// A mount as it is written.
 struct Written<'a> {
@@ -80,10 +100,18 @@ impl Decoder<'_, '_> {
             }
         }
         let kind = match written.kind {
-            "volume" if written.source.is_empty() => MountKind::Volume { source: None, nocopy },
+            "volume" if written.source.is_empty() => {
+                field
+                    .get("volume.subpath")
+                    .iter()
+                    .for_each(|path| keys::refuse(self.reader, path, "the volume has no name"));
+                MountKind::Volume { source: None, nocopy, subpath: None }
+            }
             "volume" => {
                 self.defined("volumes", written.source, field)?;
-                MountKind::Volume { source: Some(written.source.to_owned()), nocopy }
+                let subpath =
+                    field.string("volume.subpath").map(|path| clean_subpath(&path)).filter(|path| !path.is_empty());
+                MountKind::Volume { source: Some(written.source.to_owned()), nocopy, subpath }
             }
             "bind"
                 if TIME_ZONE_FILES.contains(&written.source) && TIME_ZONE_FILES.contains(&written.target.as_str()) =>
@@ -116,7 +144,11 @@ impl Decoder<'_, '_> {
         if is_socket(written.source) || is_socket(&written.target) {
             keys::refuse(self.reader, field, "there is no Docker socket, and it would give control of the host");
         } else if is_foreign || !self.is_in_project(&source, field) {
-            let reason = "the host path is outside the project; use a named volume, or copy the files into the project";
+            let may_be_data = !is_foreign && matches!(kind, None | Some(FileKind::Directory));
+            if let Some(name) = self.outside_name(written.source, &source, field).filter(|_| may_be_data) {
+                return Ok(MountKind::Outside { source, name });
+            }
+            let reason = "the host path is outside the project, and no directory for data; use a named volume, or copy the files into the project";
             keys::refuse(self.reader, field, reason);
         } else if kind == Some(FileKind::Other) {
             keys::refuse(self.reader, field, "sockets, pipes and devices of the host cannot be mounted");
@@ -125,6 +157,49 @@ impl Decoder<'_, '_> {
             self.reader.refusals.push(finding.with_hint("Create it, or remove `create_host_path: false`."));
         }
         Ok(MountKind::Bind { source: if is_foreign { written.source.into() } else { source } })
+    }
+
+    /// The portable form of a path outside the project, unless it is the system's, contains the project, or is reached through a link in it.
+    fn outside_name(&self, written: &str, path: &Path, field: &Field) -> Option<String> {
+        let projects = [&self.scope.directory, &field.node.origin.scope.directory];
+        if projects.iter().any(|project| path.starts_with(project) || project.starts_with(path)) {
+            return None;
+        }
+        if let Some(rest) = written.strip_prefix('~') {
+            return Some(format!("~{}", clean_target(rest))).filter(|name| name.len() > 2 && name.starts_with("~/"));
+        }
+        if written.starts_with('/') {
+            let name = clean_target(written);
+            let is_systems = SYSTEM_TREES.iter().any(|tree| Path::new(&name).starts_with(tree));
+            return (!is_systems && !SYSTEM_DIRECTORIES.contains(&name.as_str())).then_some(name);
+        }
+        let (depth, rest) = self
+            .scope
+            .directory
+            .ancestors()
+            .enumerate()
+            .find_map(|(depth, above)| Some((depth, path.strip_prefix(above).ok()?)))?;
+        Some(format!("{}{}", "../".repeat(depth), rest.to_string_lossy().replace('\\', "/")))
+    }
+
+    /// Reads the directories that become volumes with their files.
+    pub(super) fn copied(&mut self, project: &mut Project) {
+        for item in self.root.items_of("x-slipway.copy") {
+            let path = self.reader.path(item.node, item.text());
+            let is_inside = |mount: &Mount| match &mount.kind {
+                MountKind::Bind { source } | MountKind::Outside { source, .. } => source.starts_with(&path),
+                _ => false,
+            };
+            if self.scope.directory.starts_with(&path)
+                || self.reader.source.kind(&path).is_some_and(|kind| kind != FileKind::Directory)
+            {
+                let finding = item.finding("must be a directory, and not that of the project or one above it");
+                self.reader.refusals.push(finding);
+            } else if !project.services.values().flat_map(|service| &service.volumes).any(is_inside) {
+                keys::ignore(self.reader, &item, "no enabled service mounts this directory");
+            }
+            project.copied.push(path);
+        }
     }
 
     /// Returns whether a path is inside the main project or the included one, also after following symbolic links.
@@ -224,4 +299,9 @@ fn clean_target(path: &str) -> String {
         }
     }
     format!("{}{}", if path.starts_with('/') { "/" } else { "" }, parts.join("/"))
+}
+
+/// Removes `.` and needless slashes. A path with `..` or from the root stays so, and is refused with its release.
+fn clean_subpath(path: &str) -> String {
+    if path.split('/').any(|part| part == "..") { path.to_owned() } else { clean_target(path) }
 }

@@ -40,6 +40,7 @@ pub(crate) const ROOT: &[Key] = &[
     Key("secrets", Named(&Object(SECRET)), InUse),
     Key("configs", Named(&Object(CONFIG)), InUse),
     Key("models", Opaque, Ignored("the platform does not run models")),
+    Key("x-slipway", Object(&[Key("copy", TEXTS, Honoured)]), Honoured),
 ];
 
 pub(super) const INCLUDE: Shape = List(&Either(
@@ -278,11 +279,8 @@ const BIND_OPTIONS: &[Key] = &[
     Key("selinux", Text, MOUNT_TUNING),
 ];
 
-const VOLUME_OPTIONS: &[Key] = &[
-    Key("labels", Opaque, LABELS),
-    Key("nocopy", Flag, Honoured),
-    Key("subpath", Text, Refused("a volume is mounted as a whole")),
-];
+const VOLUME_OPTIONS: &[Key] =
+    &[Key("labels", Opaque, LABELS), Key("nocopy", Flag, Honoured), Key("subpath", Text, Honoured)];
 
 pub(crate) const NETWORK: &[Key] = &[
     Key("attachable", Flag, Ignored("only the services of the project join its networks")),
@@ -300,13 +298,10 @@ pub(crate) const NETWORK: &[Key] = &[
 pub(crate) const VOLUME: &[Key] = &[
     Key("driver", Text, ByValue(volume_driver)),
     Key("driver_opts", Opaque, Refused("a volume is a directory that the platform creates on a host's disk")),
-    Key(
-        "external",
-        EXTERNAL,
-        Refused("Docker's volumes cannot be reached; without `external`, an empty one is created"),
-    ),
+    Key("external", EXTERNAL, Honoured),
     Key("labels", Opaque, LABELS),
     Key("name", Text, Honoured),
+    Key("x-slipway", Object(&[Key("from", Text, Honoured)]), Honoured),
 ];
 
 pub(crate) const SECRET: &[Key] = &[

@@ -31,8 +31,23 @@ fn all_refusals_are_listed_in_the_order_of_the_file() {
 }
 
 #[test]
-fn binds_outside_the_project_are_refused() {
-    for source in ["/srv/data", "../Shop2", "./a/../..", "~/data", "/srv/Shopping", "/", "C:\\data"] {
+fn data_directories_outside_the_project_have_names_that_do_not_depend_on_the_machine() {
+    for (source, expected) in [
+        ("/srv//data/", "/srv/data"),
+        ("../Shop2/./a", "../Shop2/a"),
+        ("/srv/Shopping", "/srv/Shopping"),
+        ("/var/log/app", "/var/log/app"),
+    ] {
+        let project = load_web(&format!("volumes: ['{source}:/data']")).unwrap();
+        let kind = &project.services["web"].volumes[0].kind;
+        assert!(matches!(kind, compose::MountKind::Outside { name, .. } if name == expected), "{kind:?}");
+        assert_eq!(project.refusals, []);
+    }
+}
+
+#[test]
+fn other_binds_outside_the_project_are_refused() {
+    for source in ["/etc/ssl", "/proc", "/var/log", "/var/lib/docker/volumes", "./a/../..", "/srv", "/", "C:\\data"] {
         let refusals = lines(&load_web(&format!("volumes: ['{source}:/data']")).unwrap().refusals);
         assert!(refusals.len() == 1 && refusals[0].contains("outside the project"), "{source}: {refusals:?}");
     }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use compose::{Converter, FileReference, Mount, MountKind, Project};
 use types::compose::{ComposeFiles, ComposeService, ComposeVolume};
@@ -18,20 +18,35 @@ const FILES_MAX: usize = 20_000;
 /// Files that only keep an empty directory in git.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
-fn is_missing_or_empty(path: &Path) -> bool {
+/// Whether a path is missing, or has only placeholders and other such directories that lead to a writable mount.
+fn is_missing_or_empty(project: &Project, path: &Path) -> bool {
+    let is_nothing = |entry: fs::DirEntry| {
+        let is_mounted = || project.written().any(|other| other.starts_with(entry.path()));
+        PLACEHOLDERS.iter().any(|name| entry.file_name() == *name)
+            || (is_mounted() && is_missing_or_empty(project, &entry.path()))
+    };
     match fs::read_dir(path) {
-        Ok(mut entries) => {
-            entries.all(|entry| entry.is_ok_and(|entry| PLACEHOLDERS.iter().any(|name| entry.file_name() == *name)))
-        }
+        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(is_nothing)),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
     }
 }
 
-/// Whether a service of any profile mounts a local path writable.
-fn is_written(project: &Project, path: &Path) -> bool {
-    let mut mounts = project.services.values().flat_map(|service| &service.volumes);
-    project.written_by_disabled.iter().any(|source| source == path)
-        || mounts.any(|mount| !mount.read_only && matches!(&mount.kind, MountKind::Bind { source } if source == path))
+/// Whether a path has no files, and a service of any profile writes to it, below it, or to such a directory above it.
+fn is_for_data(project: &Project, path: &Path) -> bool {
+    let is_related =
+        |other: &Path| other.starts_with(path) || (path.starts_with(other) && is_missing_or_empty(project, other));
+    is_missing_or_empty(project, path) && project.written().any(is_related)
+}
+
+/// The local directory or archive of a volume's source.
+pub(super) fn first_files(project: &Project, source: &str) -> Option<PathBuf> {
+    let of_mount = |mount: &Mount| match &mount.kind {
+        MountKind::Volume { source: Some(key), .. } if key == source => project.volumes.get(key)?.from.clone(),
+        MountKind::Bind { source: path } if relative(project, path) == source => Some(path.clone()),
+        MountKind::Outside { source: path, name } if name == source => Some(path.clone()),
+        _ => None,
+    };
+    project.services.values().flat_map(|service| &service.volumes).find_map(of_mount)
 }
 
 /// The files of a layer, and the mount path of each of its entries.
@@ -156,27 +171,32 @@ fn bind(
     spec: &mut ComposeService,
     layer: &mut Layer,
 ) {
-    if is_missing_or_empty(source) && is_written(reader.project, source) {
-        let source = Some(relative(reader, source));
-        spec.volumes.push(ComposeVolume { source, path: mount.target.clone(), read_only: mount.read_only });
+    let name = relative(reader.project, source);
+    let is_copied = reader.project.is_copied(source) && !source.is_file();
+    if is_copied || is_for_data(reader.project, source) {
+        // A listed directory that is missing fails the upload. One inside it may never have been created.
+        let has_files = is_copied && (source.exists() || reader.project.copied.iter().any(|path| path == source));
+        let (path, read_only) = (mount.target.clone(), mount.read_only);
+        spec.volumes.push(ComposeVolume { source: Some(name), has_files, path, read_only, ..ComposeVolume::default() });
     } else if matches!(source.try_exists(), Ok(false)) {
-        let text = format!(
-            "{} does not exist, and is mounted read-only; create it, or correct the path",
-            relative(reader, source)
-        );
+        let text = format!("{name} does not exist, and is mounted read-only; create it, or correct the path");
         reader.check(key, Err::<(), _>(text));
     } else {
         let added = layer.add_local(&mount.target, source);
-        let hint = "use a named volume for data, or copy the files into the image";
+        let copy = format!("add `x-slipway: {{copy: [{name}]}}` to make it a volume that starts with its files");
+        let may_be_copied = source.is_dir() && source != reader.project.directory;
+        let hint =
+            if may_be_copied { copy.as_str() } else { "use a named volume for data, or copy the files into the image" };
         reader.check(key, added.map_err(|error| io::Error::other(format!("{error}; {hint}"))));
         if !mount.read_only {
-            reader.note(key, "is mounted as a read-only copy; if the service writes there, use a named volume");
+            let advice = if may_be_copied { copy.as_str() } else { "use a named volume" };
+            reader.note(key, &format!("is mounted as a read-only copy; if the service writes there, {advice}"));
         }
     }
 }
 
-fn relative(reader: &Converter<'_>, source: &Path) -> String {
-    let relative = source.strip_prefix(&reader.project.directory).unwrap_or(source);
+fn relative(project: &Project, source: &Path) -> String {
+    let relative = source.strip_prefix(&project.directory).unwrap_or(source);
     format!("./{}", relative.to_string_lossy().replace('\\', "/"))
 }
 

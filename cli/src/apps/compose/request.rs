@@ -189,6 +189,20 @@ mod tests {
     }
 
     #[test]
+    fn a_directory_around_a_written_one_is_a_volume_unless_it_has_files() {
+        let root = testkit::TempDir::new("compose");
+        fs::create_dir_all(root.path().join("data/db")).unwrap();
+        let services = "backup: {image: x, volumes: ['./data:/d:ro']}, db: {image: x, volumes: ['./data/db:/d']}";
+        let volumes =
+            || Request::new(&load(&root, services), &Up::default()).unwrap().project.services["backup"].volumes.len();
+        assert_eq!(volumes(), 1);
+        fs::write(root.path().join("data/file"), "").unwrap();
+        assert_eq!(volumes(), 0);
+        let message = request(&root, "volumes: ['/mnt/films:/films:ro']").err().unwrap().to_string();
+        assert!(message.contains("x-slipway: {copy: [/mnt/films]}"), "{message}");
+    }
+
+    #[test]
     fn a_service_whose_tag_is_to_be_checked_is_not_shown_as_unchanged() {
         let root = testkit::TempDir::new("compose");
         let services =

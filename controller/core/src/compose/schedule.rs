@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use types::app::Map;
-use types::compose::ComposeChange;
+use types::compose::{ComposeChange, ComposeFilesOrder};
 use types::{ProcessType, ResourceId};
 
 use super::managed::NewDatabase;
@@ -21,6 +21,8 @@ pub enum Step {
     Create(Map),
     /// Have the client pull or build the image.
     Image,
+    /// Have the client upload the first files of a volume.
+    Fill(ComposeFilesOrder),
     /// Change the app's settings.
     Configure(Settings),
     /// Add a route.
@@ -50,6 +52,7 @@ pub enum Phase {
     Create,
     Image,
     Prepare,
+    Fill,
     Handover,
     Start,
     Finish,
@@ -87,6 +90,8 @@ pub enum Next<'a> {
     Take(&'a ServicePlan, &'a Step),
     /// End the run, so that the client pulls or builds the images of these services.
     Images(Vec<&'a ServicePlan>),
+    /// End the run, so that the client uploads the first files of a volume.
+    Fill(&'a ComposeFilesOrder),
     /// Wait for a deployment or a resource operation.
     Wait,
     /// Wait until the jobs of a stopped service have exited.
@@ -122,9 +127,16 @@ impl Plan {
     pub fn next(&self, tried: &BTreeSet<String>) -> Next<'_> {
         let take = |phase| self.services.iter().find_map(|service| Some(Next::Take(service, service.first(phase)?)));
         let images = Vec::from_iter(self.services.iter().filter(|service| service.first(Phase::Image).is_some()));
+        let fill = || {
+            self.services.iter().find_map(|service| match service.first(Phase::Fill)? {
+                Step::Fill(order) => Some(Next::Fill(order)),
+                _ => None,
+            })
+        };
         take(Phase::Create)
             .or_else(|| (!images.is_empty()).then_some(Next::Images(images)))
             .or_else(|| take(Phase::Prepare))
+            .or_else(fill)
             .or_else(|| self.hand_over())
             .or_else(|| self.start(tried))
             .or_else(|| take(Phase::Finish))

@@ -19,6 +19,9 @@ pub(super) const META_MANAGED: &str = "compose.managed";
 /// The key of an app with the release that was current when it was stopped.
 pub(super) const META_STOPPED: &str = "compose.stopped";
 
+/// The key of an app with the named volumes that it has mounted: `DOCKER_NAME=VOLUME`, separated by spaces.
+pub(super) const META_VOLUMES: &str = "compose.volumes";
+
 /// The process types of a service that serves HTTP, of one that runs once, and of any other.
 pub(super) const WEB: &str = "web";
 pub(super) const ONE_SHOT: &str = "release";
@@ -41,6 +44,8 @@ pub struct Cluster {
     pub exited: BTreeSet<String>,
     /// The hosts of the apps' volumes.
     pub homes: BTreeMap<VolumeName, HostId>,
+    /// The volumes that are recorded, and have no directory yet.
+    pub blank: BTreeSet<VolumeName>,
 }
 
 /// The app of a service.
@@ -130,12 +135,15 @@ impl Settings {
         }
     }
 
-    /// Whether it only records a job count, dependencies or a stop.
+    /// Whether it only records a job count, dependencies, a stop or the names of volumes.
     #[must_use]
     pub fn is_bookkeeping(&self) -> bool {
         self.link.is_empty()
             && self.unlink.is_empty()
-            && self.meta.keys().all(|key| [META_REPLICAS, META_DEPENDS_ON, META_STOPPED].contains(&key.as_str()))
+            && self
+                .meta
+                .keys()
+                .all(|key| [META_REPLICAS, META_DEPENDS_ON, META_STOPPED, META_VOLUMES].contains(&key.as_str()))
     }
 
     /// Change an app and its links.

@@ -16,8 +16,11 @@ use super::names;
 use super::ports::{self, Address, META_PUBLISHED};
 use super::schedule::{Phase, Plan, ServicePlan, Step};
 use super::sharing::{self, Targets};
-use super::state::{Cluster, META_DEPENDS_ON, META_MANAGED, META_REPLICAS, META_STOPPED, Member, Settings};
+use super::state::{
+    Cluster, META_DEPENDS_ON, META_MANAGED, META_REPLICAS, META_STOPPED, META_VOLUMES, Member, Settings,
+};
 use super::target::{Inputs, META_AFTER, Target};
+use super::volume_names::VolumeNames;
 
 /// The services that are managed resources.
 type Databases<'a> = BTreeMap<&'a str, NewDatabase>;
@@ -33,8 +36,9 @@ pub fn plan(name: &str, project: &ComposeProject, cluster: &Cluster) -> Result<P
     order.sort_by_key(|service| !databases.contains_key(service.as_str()));
     let mut plan = Plan::default();
     let mut targets = Targets::new();
+    let volumes = &VolumeNames::of(name, project, cluster);
     for service in order {
-        let inputs = Inputs { name, project, cluster, service };
+        let inputs = Inputs { name, project, cluster, service, volumes };
         let app =
             inputs.member().map_or_else(|| names::app_name(name, service), |member| Ok(member.app.name.clone()))?;
         let mut own = ServicePlan::new(service, app, inputs.member());
@@ -52,8 +56,11 @@ pub fn plan(name: &str, project: &ComposeProject, cluster: &Cluster) -> Result<P
     for own in &mut plan.services {
         own.hand_over(cluster, &targets);
         for (_, step) in &mut own.steps {
-            if let Step::Deploy(target) = step {
-                target.volume_group = sharing::group(cluster, &targets, &own.change.service)?;
+            let group = || sharing::group(cluster, &targets, &own.change.service);
+            match step {
+                Step::Deploy(target) => target.volume_group = group()?,
+                Step::Fill(order) => order.host = group()?.iter().find_map(|volume| cluster.homes.get(volume)).cloned(),
+                _ => {}
             }
         }
     }
@@ -289,6 +296,7 @@ impl ServicePlan {
         if target.artifact.is_none() {
             self.add(Phase::Image, Step::Image, "");
         }
+        inputs.uploads().for_each(|order| self.add(Phase::Fill, Step::Fill(order), "first files of a volume"));
         let differences = inputs.differences(&target);
         if let Some(member) = inputs.member() {
             self.link(inputs, member, databases)?;
@@ -396,6 +404,7 @@ impl ServicePlan {
         self.change.changes.extend((!is_same).then(|| "network".into()));
 
         prepare.set(&member.app, META_MANAGED, String::new());
+        prepare.set(&member.app, META_VOLUMES, inputs.volumes.record(member, inputs.own()));
         prepare.set(&member.app, META_DEPENDS_ON, Vec::from_iter(self.after.keys().map(String::as_str)).join(" "));
         finish.set(&member.app, META_REPLICAS, inputs.own().replicas.unwrap_or(1).to_string());
         self.configure(Phase::Prepare, prepare, "");

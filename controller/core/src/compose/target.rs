@@ -14,6 +14,7 @@ use types::process::Overrides;
 use types::{ApiError, ArtifactId, ProcessType, ServiceName, VolumeName};
 
 use super::state::{Cluster, MAIN, META_REPLICAS, Member, ONE_SHOT, WEB};
+use super::volume_names::VolumeNames;
 use super::{names, ports, volumes};
 
 /// The keys of a release with the variables and the limits that came from the file. Others were set by a user, and are carried over.
@@ -60,6 +61,7 @@ pub(super) struct Inputs<'a> {
     pub(super) project: &'a ComposeProject,
     pub(super) cluster: &'a Cluster,
     pub(super) service: &'a str,
+    pub(super) volumes: &'a VolumeNames,
 }
 
 /// Whether a service shows no sign of accepting connections, so that an exit with status 0 may be the end of its work.
@@ -222,7 +224,8 @@ impl<'a> Inputs<'a> {
             resources: before.resources,
             ..ProcessSpec::default()
         };
-        volumes::add((self.project, self.cluster), self.service, image, (&mut spec, &mut container), notes)?;
+        volumes::add(self, image, (&mut spec, &mut container), notes)?;
+        notes.extend(self.unmounted(&spec, image.is_some()));
         if !serves {
             notes.push("runs once for each new release, and must exit with status 0".into());
         }
@@ -291,7 +294,7 @@ impl<'a> Inputs<'a> {
         // These depend on the image, which may not be known yet.
         let of_image = [
             ("ports or health check", old.ports != new.ports || *kind != target.process_type),
-            ("volumes", old.volumes != new.volumes),
+            ("volumes", old.volumes != new.volumes || old_container.subpaths != new_container.subpaths),
             ("user", old_container.user.map(|user| user.name) != new_container.user.map(|user| user.name)),
         ];
         let all = parts.into_iter().chain(of_image.into_iter().filter(|_| target.artifact.is_some()));

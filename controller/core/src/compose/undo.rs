@@ -53,7 +53,7 @@ pub fn restart(plan: &mut Plan, cluster: &Cluster, counts: &BTreeMap<String, BTr
         let service = &own.change.service;
         let Some((counts, member)) = counts.get(service).zip(cluster.members.get(service)) else { continue };
         own.after.clear();
-        own.steps.retain(|(_, step)| !matches!(step, Step::Image | Step::Deploy(_) | Step::Scale(_)));
+        own.steps.retain(|(_, step)| !matches!(step, Step::Image | Step::Fill(_) | Step::Deploy(_) | Step::Scale(_)));
         own.steps.splice(0..0, (member.jobs() == 0).then(|| (Phase::Start, Step::Scale(counts.clone()))));
     }
 }

@@ -1,4 +1,4 @@
-//! The volumes of a service: their names, and the app that owns each.
+//! The volumes of a service, and the app that owns each.
 //!
 //! A volume belongs to the app that has it. A new one belongs to the first service that mounts it, in the order of their names.
 
@@ -7,62 +7,115 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use types::app::{Image, ProcessSpec, ProcessVolume};
-use types::compose::{ComposeProject, ComposeService};
+use types::compose::{ComposeFilesOrder, ComposeService, ComposeVolume};
 use types::container::Container;
-use types::process::{normal_path, volume_name};
-use types::{ApiError, Code, ProcessType, VolumeName};
+use types::process::normal_path;
+use types::{ApiError, Code, VolumeName};
 
-use super::state::Cluster;
-use crate::limits::VOLUME_NAME_BYTES_MAX;
+use super::state::{Cluster, Member};
+use super::target::Inputs;
+use super::volume_names::{ANONYMOUS, DIRECTORY, Place, derived, is_directory};
 
-/// The prefixes of volumes for a local directory, for a path of one service, and for a name that is not valid here.
-const DIRECTORY: &str = "dir";
-const ANONYMOUS: &str = "anon";
-const RENAMED: &str = "vol";
-
-fn derived(prefix: &str, path: &str) -> String {
-    volume_name(&ProcessType::parse(prefix).expect("a word is a process type"), path)
-}
-
-fn shared_name(source: &str) -> String {
-    let is_derived = [DIRECTORY, ANONYMOUS, RENAMED]
-        .iter()
-        .any(|prefix| source.split('-').next() == Some(prefix) && source.contains('-'));
-    let is_valid =
-        source.len() <= VOLUME_NAME_BYTES_MAX && VolumeName::parse(source).is_ok() && source != "build-cache";
-    match source.strip_prefix("./") {
-        Some(path) => derived(DIRECTORY, path),
-        None if is_valid && !is_derived => source.into(),
-        None => derived(RENAMED, source),
+impl<'a> Inputs<'a> {
+    /// The service whose app has the volume, or gets it.
+    fn owner(self, volume: &str) -> &'a str {
+        let holders = self.cluster.members.iter().filter(|(_, member)| member.volumes.contains(volume));
+        let holder = holders.map(|(holder, _)| holder.as_str()).min_by_key(|holder| *holder != self.service);
+        let is_same = |mount: &ComposeVolume| self.volumes.place(mount).is_some_and(|place| place.volume == volume);
+        let first = self.project.services.iter().find(|(_, other)| other.volumes.iter().any(is_same));
+        holder.or(first.map(|(first, _)| first.as_str())).unwrap_or(self.service)
     }
-}
 
-fn mounts(service: &ComposeService, source: &str) -> bool {
-    service.volumes.iter().any(|volume| volume.source.as_deref() == Some(source))
+    /// Whether a volume has no directory yet.
+    fn is_new(self, volume: &str) -> bool {
+        let is_blank = |member: &Member| {
+            VolumeName::of_app(&member.app.id, member.app.volume_for(volume))
+                .is_ok_and(|name| self.cluster.blank.contains(&name))
+        };
+        !self.volumes.exists(volume) || self.cluster.members.get(self.owner(volume)).is_some_and(is_blank)
+    }
+
+    /// The uploads that the service's volumes wait for, without their hosts. They appear once the volumes' apps exist.
+    pub(super) fn uploads(self) -> impl Iterator<Item = ComposeFilesOrder> {
+        self.own().volumes.iter().filter(|mount| mount.has_files).filter_map(move |mount| {
+            let place = self.volumes.place(mount).filter(|place| Some(place.root) == mount.source.as_deref())?;
+            let app = &self.cluster.members.get(self.owner(&place.volume)).filter(|_| self.is_new(&place.volume))?.app;
+            let volume = app.volume_for(&place.volume).into();
+            Some(ComposeFilesOrder { source: place.root.into(), app: app.name.clone(), volume, host: None })
+        })
+    }
+
+    /// Notes on the volumes with data that the current release mounts and `spec` does not. Without the `image`, its volumes are unknown.
+    pub(super) fn unmounted(self, spec: &ProcessSpec, has_image: bool) -> Vec<String> {
+        let current = self.member().and_then(Member::process).into_iter().flat_map(|(_, spec)| &spec.volumes);
+        let note = |volume: &ProcessVolume| {
+            let name = volume.name.as_ref().filter(|name| !self.is_new(name))?;
+            let may_stay = !has_image && name.starts_with(&format!("{ANONYMOUS}-"));
+            let stays = may_stay || spec.volumes.iter().any(|new| new.name.as_ref() == Some(name));
+            let app = &self.cluster.members.get(self.owner(name)).filter(|_| !stays)?.app.name;
+            Some(format!(
+                "warning: stops mounting the volume {name} at {}; its data stays in the app {app}",
+                volume.path
+            ))
+        };
+        current.filter_map(note).collect()
+    }
+
+    fn describe(self, mount: &ComposeVolume, place: &Place<'_>) -> Vec<String> {
+        let (source, path, name) = (mount.source.as_deref().unwrap_or_default(), &mount.path, &place.volume);
+        let is_new = self.is_new(name);
+        let mut notes = Vec::new();
+        match &place.subpath {
+            Some(subpath) if is_directory(source) => {
+                notes.push(format!("{source} is inside {}, so {path} is {subpath} in its volume {name}", place.root));
+            }
+            _ if mount.has_files && is_new => {
+                notes.push(format!("{path} is the new volume {name}, which starts with the local files of {source}"));
+            }
+            _ if mount.has_files => {
+                notes.push(format!("{path} is the volume {name}; the local files are not copied again"))
+            }
+            _ if source.starts_with("./") => {
+                notes.push(format!("{source} is missing or empty, so {path} is the persistent volume {name}"));
+            }
+            _ if is_directory(source) && is_new => notes.push(format!(
+                "{source} is outside the project, so {path} is the new, empty volume {name}; \
+                 to start with its files, add `x-slipway: {{copy: [{source}]}}` to the file"
+            )),
+            _ if is_directory(source) => {
+                notes.push(format!("{source} is outside the project, so {path} is the volume {name}"))
+            }
+            _ if mount.name.is_some() && is_new => notes.push(format!("{path} is the new, empty volume {name}")),
+            _ => {}
+        }
+        let outer = self.volumes.split_from(place.root);
+        notes.extend(outer.map(|outer| {
+            format!(
+                "warning: {} has a volume of its own, so services that mount {outer} do not see its files",
+                place.root
+            )
+        }));
+        notes
+    }
 }
 
 /// Give `spec` and `container` the volumes of a service, and those that its image declares.
 pub(super) fn add(
-    (project, cluster): (&ComposeProject, &Cluster),
-    service: &str,
+    inputs: Inputs<'_>,
     image: Option<&Image>,
     (spec, container): (&mut ProcessSpec, &mut Container),
     notes: &mut Vec<String>,
 ) -> Result<(), ApiError> {
-    let own = &project.services[service];
-    refuse_hiding(cluster, service, own)?;
+    let Inputs { cluster, service, .. } = inputs;
+    refuse_hiding(cluster, service, inputs.own())?;
     spec.volumes.clear();
-    for volume in &own.volumes {
-        let mut name = volume.source.as_deref().map_or_else(|| derived(ANONYMOUS, &volume.path), shared_name);
-        if let Some(source) = &volume.source {
-            let holders = cluster.members.iter().filter(|(_, member)| member.volumes.contains(&name));
-            let holder = holders.map(|(holder, _)| holder.as_str()).min_by_key(|holder| *holder != service);
-            let first =
-                project.services.iter().find(|(_, other)| mounts(other, source)).map(|(first, _)| first.as_str());
-            let owner = holder.or(first).unwrap_or(service);
-            if source.starts_with("./") {
-                notes.push(format!("{source} is missing or empty, so {} is the persistent volume {name}", volume.path));
-            }
+    for mount in &inputs.own().volumes {
+        let mut name = derived(ANONYMOUS, &mount.path);
+        if let Some(place) = inputs.volumes.place(mount) {
+            notes.extend(inputs.describe(mount, &place));
+            name = place.volume;
+            container.subpaths.extend(place.subpath.map(|subpath| (mount.path.clone(), subpath)));
+            let owner = inputs.owner(&name);
             if owner != service {
                 notes.push(format!("shares the volume {name} of service {owner}, and runs on its host"));
             }
@@ -71,8 +124,8 @@ pub(super) fn add(
                 container.volume_owners.insert(name.clone(), member.app.id.clone());
             }
         }
-        container.read_only.extend(volume.read_only.then(|| volume.path.clone()));
-        spec.volumes.push(ProcessVolume { path: volume.path.clone(), name: Some(name), each_host: false });
+        container.read_only.extend(mount.read_only.then(|| mount.path.clone()));
+        spec.volumes.push(ProcessVolume { path: mount.path.clone(), name: Some(name), each_host: false });
     }
     let others =
         Vec::from_iter(container.mounts.iter().chain(container.tmpfs.keys()).map(|path| normal_path(path) + "/"));
@@ -99,6 +152,6 @@ fn refuse_hiding(cluster: &Cluster, service: &str, own: &ComposeService) -> Resu
         volume.path
     );
     Err(ApiError::new(Code::Conflict, text).hint(
-        "empty the local directory to keep the volume; to mount the files instead, deploy once without this mount",
+        "to keep the volume, empty the local directory or list it under x-slipway.copy; to mount the files instead, deploy once without this mount",
     ))
 }

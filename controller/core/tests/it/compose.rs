@@ -142,6 +142,12 @@ impl World {
                     assert_eq!(member.jobs(), 0, "it waits for jobs that were not stopped");
                     member.has_jobs = false;
                 }
+                Next::Fill(order) => {
+                    let mut members = self.cluster.members.values_mut();
+                    let owner = members.find(|member| member.app.name == order.app).unwrap();
+                    assert!(owner.volumes.insert(order.volume.clone()), "{order:?} is filled twice");
+                    self.deployed.push(format!("files of {}", order.source));
+                }
                 Next::Images(_) => panic!("all images are given"),
                 Next::Fail { failed, .. } => {
                     assert!(failed.iter().all(|service| self.broken.contains(*service)), "{failed:?}");
@@ -407,4 +413,124 @@ fn a_service_that_was_scaled_to_zero_is_started() {
     world.cluster.members.get_mut("web").unwrap().counts.values_mut().for_each(|count| *count = 0);
     world.converge(&project);
     assert_eq!(world.cluster.members["web"].jobs(), 2);
+}
+
+/// A project whose services each have one mount at `/data`.
+fn with_mounts(mounts: &[(&str, serde_json::Value)]) -> ComposeProject {
+    let service = |(name, mount): &(&str, serde_json::Value)| {
+        let mut mount = mount.clone();
+        mount["path"] = json!("/data");
+        ((*name).to_owned(), json!({ "volumes": [mount] }))
+    };
+    project(&serde_json::Value::Object(mounts.iter().map(service).collect()))
+}
+
+impl World {
+    /// The volume at a service's first mount, followed by its subpath.
+    fn place(&self, service: &str) -> String {
+        let spec = self.cluster.members[service].process().unwrap().1;
+        let subpath = spec.container.as_ref().unwrap().subpaths.get(&spec.volumes[0].path);
+        format!(
+            "{}{}",
+            spec.volumes[0].name.as_ref().unwrap(),
+            subpath.map(|path| format!("/{path}")).unwrap_or_default()
+        )
+    }
+
+    fn notes(&self, project: &ComposeProject) -> String {
+        let services = plan(NAME, project, &self.cluster).unwrap().services;
+        Vec::from_iter(services.into_iter().flat_map(|service| service.change.notes)).join("\n")
+    }
+}
+
+#[test]
+fn name_identifies_a_volume() {
+    let named = |key: &str, name: Option<&str>| with_mounts(&[("app", json!({ "source": key, "name": name }))]);
+    let mut world = World::default();
+    world.converge(&named("store", Some("notes_live")));
+    let notes = world.notes(&named("store", Some("notes_test")));
+    assert!(notes.contains("stops mounting the volume notes_live at /data") && notes.contains("new, empty"), "{notes}");
+    for (key, name, volume) in [
+        ("store", Some("notes_test"), "notes_test"),
+        ("notes", Some("notes_live"), "notes_live"),
+        ("data", None, "data"),
+        ("other", Some("shop_data"), "data"),
+        ("data", Some("data"), "data-2"),
+        ("data", None, "data"),
+    ] {
+        world.converge(&named(key, name));
+        assert_eq!(world.place("app"), volume, "{key} {name:?}");
+    }
+}
+
+#[test]
+fn volume_that_was_named_after_its_key_keeps_its_data() {
+    let named = |name: Option<&str>| with_mounts(&[("app", json!({ "source": "store", "name": name }))]);
+    let mut world = World::default();
+    world.converge(&named(None));
+    world.cluster.members.get_mut("app").unwrap().app.meta.remove("compose.volumes").unwrap();
+    assert!(world.converge(&named(Some("notes_live"))).is_empty());
+    for (name, volume) in [(Some("notes_test"), "notes_test"), (None, "store-2"), (Some("notes_live"), "store")] {
+        world.converge(&named(name));
+        assert_eq!(world.place("app"), volume, "{name:?}");
+    }
+}
+
+#[test]
+fn sim_compose_gives_each_name_one_volume() {
+    testkit::sweep("sim_compose_gives_each_name_one_volume", |seed| {
+        let (mut rng, mut world) = (Rng::new(seed), World::default());
+        let mut known: BTreeMap<String, String> = BTreeMap::new();
+        for _ in 0..6 {
+            let mut keys = ["a", "b", "A"];
+            rng.shuffle(&mut keys);
+            let names = ["x", "y"].map(|_| [None, Some("a"), Some("b"), Some("shop_a"), Some("a-2")][rng.index(5)]);
+            let mount = |at: usize| json!({ "source": keys[at], "name": names[at] });
+            let project = with_mounts(&[("x", mount(0)), ("y", mount(1))]);
+            let actions = rng.index(8);
+            world.run(&project, &mut rng, actions);
+            world.converge(&project);
+            for (at, service) in ["x", "y"].into_iter().enumerate() {
+                let identity = names[at].map_or_else(|| format!("shop_{}", keys[at]), String::from);
+                let place = world.place(service);
+                assert_eq!(*known.entry(identity).or_insert_with(|| place.clone()), place);
+            }
+            assert_eq!(BTreeSet::from_iter(known.values()).len(), known.len(), "{known:?}");
+        }
+    });
+}
+
+#[test]
+fn nested_directories_are_one_volume() {
+    let directory = |service, source: &str| (service, json!({ "source": source }));
+    let (inner, outer) = (directory("a", "./data/up/loads"), directory("b", "./data"));
+    let mut world = World::default();
+    world.converge(&with_mounts(&[inner.clone(), outer.clone(), directory("c", "./database")]));
+    assert_eq!(["a", "b", "c"].map(|service| world.place(service)), ["dir-data/up/loads", "dir-data", "dir-database"]);
+    assert!(world.converge(&with_mounts(std::slice::from_ref(&inner))).is_empty(), "its files stay where they are");
+
+    let mut world = World::default();
+    world.converge(&with_mounts(std::slice::from_ref(&inner)));
+    let both = with_mounts(&[inner, outer]);
+    assert!(world.notes(&both).contains("services that mount ./data do not see its files"));
+    assert_eq!(world.converge(&both), ["b"]);
+
+    let outside =
+        [directory("a", "/data"), directory("b", "../data"), directory("c", "~/data"), directory("d", "./data")];
+    let mut world = World::default();
+    world.converge(&with_mounts(&outside));
+    assert_eq!(BTreeSet::from(["a", "b", "c", "d"].map(|service| world.place(service))).len(), 4);
+}
+
+#[test]
+fn volume_gets_its_files_once_before_any_service_starts() {
+    let filled = |source: &str| json!({ "source": source, "has_files": true });
+    let project = with_mounts(&[("a", json!({})), ("b", filled("./data/db")), ("c", filled("./data"))]);
+    let mut world = World::default();
+    assert_eq!(world.converge(&project), ["files of ./data", "a", "b", "c"]);
+    assert!(world.converge(&project).is_empty());
+
+    let owner = &world.cluster.members["b"];
+    world.cluster.blank = mounted(&owner.app, owner.process().unwrap().1);
+    assert!(matches!(plan(NAME, &project, &world.cluster).unwrap().next(&[].into()), Next::Fill(_)));
 }

@@ -53,7 +53,7 @@ fn plan_for(
     }
     let plan = compose::plan(name, project, cluster)?;
     let is_deployment = |step: &Step| match step {
-        Step::Image | Step::Deploy(_) | Step::Scale(_) => true,
+        Step::Image | Step::Fill(_) | Step::Deploy(_) | Step::Scale(_) => true,
         Step::Configure(settings) => settings.is_bookkeeping(),
         _ => false,
     };

@@ -113,7 +113,7 @@ impl Executor<'_> {
             app.name.as_str(),
         )?;
         match step {
-            Step::Create(_) | Step::Image => {}
+            Step::Create(_) | Step::Image | Step::Fill(_) => {}
             Step::Configure(settings) => self.configure(cluster, app, settings)?,
             Step::Publish(address) => self.publish(app, *address)?,
             Step::Unpublish(address) => self.unpublish(app, *address)?,

@@ -68,6 +68,7 @@ pub(crate) fn cluster(
         let own = volumes.iter().filter(|(volume, _)| volume.is_of(&id) && Some(volume) != cache.as_ref());
         let found = own.clone().filter(|(_, home)| !home.missing);
         cluster.homes.extend(found.map(|(volume, home)| (volume.clone(), home.host.clone())));
+        cluster.blank.extend(own.clone().filter(|(_, home)| home.blank).map(|(volume, _)| volume.clone()));
         let mut member = Member {
             counts: formation.map(|row| row.value.processes).unwrap_or_default(),
             links: LINKS.get(store, &[id.as_str()])?.map(|row| row.value).unwrap_or_default(),

@@ -157,6 +157,10 @@ impl Run<'_, '_> {
                 self.up.images = self.order_images(&cluster, &services)?;
                 return Ok(self.progress.end());
             }
+            Next::Fill(order) => {
+                self.up.files = Some(order.clone());
+                return Ok(self.progress.end());
+            }
             Next::Wait => {
                 let members = cluster.members.iter().filter(|(_, member)| member.is_busy);
                 busy.extend(members.map(|(service, member)| (service.clone(), member.app.clone())));

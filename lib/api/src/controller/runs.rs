@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use types::access::Grant;
-use types::compose::{ComposeImageOrder, ComposePlan};
+use types::compose::{ComposeFilesOrder, ComposeImageOrder, ComposePlan};
 use types::{ApiError, AppId, ProcessType, ReleaseId};
 
 use crate::keyring::Confidential;
@@ -91,6 +91,9 @@ pub struct ComposeUp {
     pub has_removed_resources: bool,
     /// The images that the client must supply. A run that needs any ends with this.
     pub images: BTreeMap<String, ComposeImageOrder>,
+    /// The same for the first files of a volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files: Option<ComposeFilesOrder>,
 }
 
 /// Work that a step of `up` has started.
