@@ -6,8 +6,8 @@ pub use data_dir::limits::{DISK_RESERVE_BYTES_MAX, USER_RANGE};
 pub use logs::limits::LOG_LINES_MAX;
 pub use volumes::limits::FREEZE_MAX;
 
-/// Default memory limit of a tenant's job: enough for a small web app, and low enough for a small host.
-pub const TENANT_MEMORY_BYTES: u64 = 1 << 30;
+/// Default memory limit of a tenant's job.
+pub const TENANT_MEMORY_BYTES: u64 = host_types::job::DEFAULT_MEMORY_BYTES;
 
 /// Default memory limit of a system job; tests keep actual use far below it.
 pub const PLATFORM_MEMORY_BYTES: u64 = 512 << 20;

@@ -17,6 +17,7 @@
 mod managed;
 mod names;
 mod ports;
+mod proxy;
 mod schedule;
 mod sharing;
 mod state;

@@ -257,6 +257,9 @@ pub struct Resources {
     pub scratch_bytes: Option<u64>,
 }
 
+/// The memory limit of a tenant's job that has none: enough for a small web app, and low enough for a small host.
+pub const DEFAULT_MEMORY_BYTES: u64 = 1 << 30;
+
 impl JobSpec {
     /// The directory of its volume that the mount at `path` shows, unless it shows all of it.
     #[must_use]

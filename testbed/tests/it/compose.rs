@@ -159,6 +159,15 @@ fn refusals(laptop: &Laptop<'_>) {
         laptop.write("bad.yaml", format!("services: {{x: {service}}}"));
         has(&laptop.sh("slipway compose -f compose.yaml -f bad.yaml up").failed(), &[expected]);
     }
+    let proxy = "services:\n  proxy: {image: 'box:1', command: a, ports: ['80:80', '443:443']}\n  \
+        app: {image: 'box:1', command: a, expose: [8000]}\n  renew: {image: 'box:1', command: a, depends_on: [proxy]}";
+    laptop.write("proxy.yaml", proxy);
+    let said = laptop.said("compose up -f proxy.yaml --dry-run");
+    let printed =
+        said.lines().skip_while(|line| !line.ends_with("services:")).take_while(|line| !line.contains("and then"));
+    laptop.write("routes.yaml", Vec::from_iter(printed).join("\n"));
+    let said = laptop.said("compose up -f proxy.yaml -f routes.yaml --dry-run");
+    assert!(said.contains("port 8000 is taken to be HTTP") && !said.contains("proxy"), "{said}");
     has(&laptop.sh("slipway compose logs -f api").failed(), &["slipway log --app shop-api"]);
     has(&laptop.sh("slipway compose up --managed db").failed(), &["does not run the image postgres"]);
     let taken = "slipway create --no-remote shop-db; slipway compose up 2>&1 || slipway delete --yes --purge shop-db";

@@ -15,7 +15,7 @@ use types::job::{CheckKind, HealthCheck};
 pub(super) const META_PUBLISHED: &str = "compose.published";
 
 /// Ports that usually speak another protocol than plain HTTP: mail, SSH, TLS, databases, queues and debuggers.
-const NOT_HTTP: &[u16] = &[
+pub(super) const NOT_HTTP: &[u16] = &[
     21, 22, 23, 25, 53, 110, 143, 222, 389, 443, 445, 465, 514, 587, 636, 853, 993, 995, 1025, 1433, 1521, 1883, 1935,
     2181, 2222, 2345, 2525, 3306, 3389, 3478, 4190, 4222, 4317, 4443, 5005, 5044, 5222, 5269, 5432, 5671, 5672, 5678,
     5900, 6379, 6432, 6881, 7687, 8443, 8883, 9042, 9092, 9229, 9230, 9300, 9418, 9443, 11211, 22000, 25565, 26257,

@@ -14,6 +14,7 @@ use types::{ApiError, AppName};
 use super::managed::{Login, NewDatabase, Replacement};
 use super::names;
 use super::ports::{self, Address, META_PUBLISHED};
+use super::proxy;
 use super::schedule::{Phase, Plan, ServicePlan, Step};
 use super::sharing::{self, Targets};
 use super::state::{
@@ -284,6 +285,7 @@ impl ServicePlan {
         let own = inputs.own();
         self.after = own.depends_on.iter().map(|(other, dependency)| (other.clone(), !dependency.optional)).into_map();
         let addresses = ports::addresses(own, self.change.app.as_str(), &mut self.change.notes);
+        self.change.notes.extend(proxy::notes(inputs));
         let (variables, secrets) = self.connect(inputs, databases);
         let mut target = inputs.target(variables, secrets, &mut self.change.notes)?;
         let restarts = own.depends_on.iter().filter(|(_, dependency)| dependency.restart).map(|(other, _)| {

@@ -9,8 +9,9 @@ use stdx::IntoTree as _;
 use types::app::{Image, Map, ProcessSpec, Release, Stopping};
 use types::compose::{ComposeFiles, ComposeProject, ComposeService, META_SERVICE};
 use types::container::{Container, RunAs};
-use types::job::Resources;
+use types::job::{DEFAULT_MEMORY_BYTES, Resources};
 use types::process::Overrides;
+use types::units::format_binary_size;
 use types::{ApiError, ArtifactId, ProcessType, ServiceName, VolumeName};
 
 use super::state::{Cluster, MAIN, META_REPLICAS, Member, ONE_SHOT, WEB};
@@ -163,6 +164,9 @@ impl<'a> Inputs<'a> {
         };
         let mut spec = self.process(kind, image, notes)?;
         meta.insert(META_LIMITS.into(), self.limits(&mut spec.resources));
+        if spec.resources.memory_bytes.is_none() {
+            notes.push(format!("has no mem_limit, so each job may use {}", format_binary_size(DEFAULT_MEMORY_BYTES)));
+        }
         Ok(Target {
             artifact: image.map(|(id, _)| id.clone()),
             files: own.files.clone(),

@@ -9,7 +9,7 @@ use core::net::SocketAddr;
 use stdx::IntoTree as _;
 use types::app::{Deployment, Image, ProcessSpec, Release};
 use types::cell::{STRAY_DATA_HOURS, StrayData};
-use types::job::{CheckKind, DownReason, HealthCheck};
+use types::job::{CheckKind, DEFAULT_MEMORY_BYTES, DownReason, HealthCheck};
 use types::process::{normal_path, quoted, volume_name};
 use types::readiness::{Answer, FirstAnswer, FirstRequest};
 use types::rollout::CommandState;
@@ -29,7 +29,6 @@ const COMMAND_CHARS_MAX: usize = 200;
 
 /// The defaults of a job, from which advice starts.
 const WEB_PORT: u16 = 8080;
-const MEMORY_BYTES: u64 = 1 << 30;
 const DISK_BYTES: u64 = 16 << 30;
 
 const EXECUTE_BIT: &str = "make the file executable: `chmod +x FILE`, `git update-index --chmod=+x FILE` on Windows, or \
@@ -289,7 +288,7 @@ impl Report<'_> {
                 .map(|port| format!("to send requests to port {port}: `{again} --port {port}`"))
                 .collect(),
             (Some(Fault::OomKilled), _) => {
-                let memory = doubled(spec.resources.memory_bytes, MEMORY_BYTES);
+                let memory = doubled(spec.resources.memory_bytes, DEFAULT_MEMORY_BYTES);
                 Vec::from([format!("to raise the limit: `{again} --memory {memory}`")])
             }
             (Some(Fault::ScratchFull), _) => {

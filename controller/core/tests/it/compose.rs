@@ -534,3 +534,21 @@ fn volume_gets_its_files_once_before_any_service_starts() {
     world.cluster.blank = mounted(&owner.app, owner.process().unwrap().1);
     assert!(matches!(plan(NAME, &project, &world.cluster).unwrap().next(&[].into()), Next::Fill(_)));
 }
+
+#[test]
+fn plan_prints_the_override_that_replaces_a_tls_proxy() {
+    let ports = json!([{ "target": 80, "published": 80 }, { "target": 443, "published": 443 }]);
+    let notes = |image: &str| {
+        World::default().notes(&project(&json!({
+            "front": { "image": image, "ports": ports },
+            "app": { "expose": [8000] },
+            "db": { "expose": [5432], "resources": { "memory_bytes": 1 << 28 } },
+            "renew": { "depends_on": { "front": {} } },
+        })))
+    };
+    let replaced = "  services:\n    front: !reset null\n    app: {ports: [\"8000\"]}\n    renew: {depends_on: {front: !reset null}}\n\
+        and then: slipway route add DOMAIN --app shop-app\n";
+    assert!(notes("docker.io/nginx:1").contains(replaced), "{}", notes("nginx"));
+    assert!(notes("gitlab").contains("serve plain HTTP on port 80") && !notes("gitlab").contains("!reset"));
+    assert_eq!(notes("nginx").matches("has no mem_limit, so each job may use 1 GB").count(), 3, "{}", notes("nginx"));
+}
