@@ -234,13 +234,12 @@ impl Converter<'_> {
     pub fn mount<'m>(&mut self, key: &str, mount: &'m Mount, spec: &mut ComposeService) -> Option<&'m Path> {
         match &mount.kind {
             MountKind::Volume { source, nocopy, subpath } => {
-                let volume = source.as_ref().and_then(|key| Some((key, self.project.volumes.get(key)?)));
-                let named = volume.filter(|(key, volume)| volume.name != format!("{}_{key}", self.project.name));
+                let volume = source.as_ref().and_then(|key| self.project.volumes.get(key));
                 spec.volumes.push(ComposeVolume {
                     source: source.clone(),
-                    name: named.map(|(_, volume)| volume.name.clone()),
+                    name: volume.map(|volume| volume.name.clone()),
                     subpath: subpath.clone(),
-                    has_files: volume.is_some_and(|(_, volume)| volume.from.is_some()),
+                    has_files: volume.is_some_and(|volume| volume.from.is_some()),
                     ..mounted(mount)
                 });
                 if *nocopy {

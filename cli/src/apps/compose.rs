@@ -239,7 +239,7 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
     let controller = context.controller()?;
     let name = project.name.as_str();
     images::find(&controller, &controller.call(&endpoints::COMPOSE, &[name], &()).map_err(explain)?, &mut request)?;
-    let plan = controller.call(&endpoints::COMPOSE_PLAN, &[name], &request.project)?;
+    let plan = plan(&controller, name, &mut request)?;
     images::check(&controller, &project, &plan, &request)?;
     let shown = images::with_tag_checks(&project, flags.pull, plan.clone());
     if flags.dry_run {
@@ -260,10 +260,18 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
             controller.request(&upload.method, &upload.fill(&[digest.as_str()]), &headers, Body::Bytes(content))?;
         }
     }
+    let mut uploaded = Vec::new();
     let services = loop {
         match follow(&controller, &plan, &request)? {
             Outcome::Done(services) => break services,
-            Outcome::Files(order) => upload(&controller, &project, &order)?,
+            Outcome::Files(order) if uploaded.contains(&order) => {
+                let text = format!("the volume {} was filled, but the project does not find it", order.volume);
+                return Err(invalid(text).hint("give the volume another name").into());
+            }
+            Outcome::Files(order) => {
+                upload(&controller, &project, &order)?;
+                uploaded.push(order);
+            }
             Outcome::Images(orders) => {
                 images::provide(context, &controller, (&project, &plan), flags.pull, &orders, &mut request)?
             }
@@ -273,6 +281,20 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
         return term::json(&serde_json::json!({ "plan": shown, "services": services }));
     }
     show::services(context, name, &services)
+}
+
+/// An earlier controller refuses the names of volumes. It gets the request without them, and identifies volumes by their keys.
+fn plan(controller: &Client, name: &str, request: &mut Request) -> Result<ComposePlan, CallError> {
+    match controller.call(&endpoints::COMPOSE_PLAN, &[name], &request.project) {
+        Err(CallError::Refused(error)) if error.message.contains("unknown field `name`") => {
+            let mounts = request.project.services.values_mut().flat_map(|service| &mut service.volumes);
+            mounts
+                .filter(|mount| !mount.source.as_ref().is_some_and(|source| source.contains('/')))
+                .for_each(|mount| mount.name = None);
+            controller.call(&endpoints::COMPOSE_PLAN, &[name], &request.project)
+        }
+        outcome => outcome,
+    }
 }
 
 fn upload(controller: &Client, project: &Project, order: &ComposeFilesOrder) -> Result<()> {

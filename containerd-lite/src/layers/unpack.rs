@@ -30,6 +30,8 @@ use crate::limits::{NEEDS_BYTES_MAX, USER_RANGE, WHITEOUT_BYTES_MAX};
 const SPACE_CHECK_BYTES: u64 = 64 << 20;
 /// The space that an entry takes besides its contents, so that empty files cannot fill a disk unnoticed.
 const ENTRY_BYTES: u64 = 4096;
+/// The most bytes after a tar's end marker that are decompressed.
+const PADDING_BYTES_MAX: u64 = 16 << 20;
 /// The owner of files whose uid is outside a job's id range.
 const NOBODY: u32 = 65_534;
 
@@ -55,7 +57,7 @@ pub enum UnpackError {
 struct Unpacker<'a> {
     root: OwnedFd,
     form: LayerForm,
-    root_entry: RootEntry,
+    purpose: Purpose,
     /// The bytes written, with a block for each entry.
     bytes: u64,
     check_space: &'a dyn Fn() -> Result<(), DiskError>,
@@ -79,7 +81,7 @@ pub(super) fn unpack(
     limits: TarLimits,
     check_space: &dyn Fn() -> Result<(), DiskError>,
 ) -> Result<Needs, UnpackError> {
-    unpack_with(content, dir, (form, RootEntry::Ignored), limits, check_space)
+    unpack_with(content, dir, (form, Purpose::Layer), limits, check_space)
 }
 
 /// Unpack a tar of any size as the files of a volume.
@@ -89,20 +91,44 @@ pub(crate) fn unpack_volume(
     check_space: &dyn Fn() -> Result<(), DiskError>,
 ) -> Result<(), UnpackError> {
     let limits = TarLimits { entries: u64::MAX, bytes: u64::MAX };
-    unpack_with(content, dir, (LayerForm::Plain, RootEntry::Applied), limits, check_space).map(drop)
+    unpack_with(content, dir, (LayerForm::Plain, Purpose::Volume), limits, check_space).map(drop)
 }
 
-/// The treatment of the owner and the mode of a tar's entry `./`.
+/// The use of a tar. A volume gets the owner and the mode of the entry `./`, and its tar must be complete: it has no digest.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum RootEntry {
-    Ignored,
-    Applied,
+enum Purpose {
+    Layer,
+    Volume,
+}
+
+/// A reader that remembers whether it has reached its end.
+struct Watched<R> {
+    content: R,
+    has_ended: bool,
+}
+
+impl<R: Read> Read for Watched<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let count = self.content.read(out)?;
+        self.has_ended |= count == 0 && !out.is_empty();
+        Ok(count)
+    }
+}
+
+impl<R: Read> Watched<R> {
+    /// Fail if the tar had no end marker, and read on to the checksum of its compression.
+    fn finish(&mut self) -> io::Result<()> {
+        if self.has_ended {
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it is empty or cut short"));
+        }
+        io::copy(&mut self.take(PADDING_BYTES_MAX), &mut io::sink()).map(drop)
+    }
 }
 
 fn unpack_with(
     content: &mut dyn Read,
     dir: &Path,
-    (form, root_entry): (LayerForm, RootEntry),
+    (form, purpose): (LayerForm, Purpose),
     limits: TarLimits,
     check_space: &dyn Fn() -> Result<(), DiskError>,
 ) -> Result<Needs, UnpackError> {
@@ -116,12 +142,13 @@ fn unpack_with(
         nix::sys::stat::FchmodatFlags::FollowSymlink,
     )
     .map_err(make)?;
-    let mut plain = image::decode::decoded(content).map_err(|source| ArchiveError::Read { source })?;
+    let content = image::decode::decoded(content).map_err(|source| ArchiveError::Read { source })?;
+    let mut plain = Watched { content, has_ended: false };
     let root_path = path_of(&root).map_err(make)?;
     let mut unpacker = Unpacker {
         root,
         form,
-        root_entry,
+        purpose,
         bytes: 0,
         check_space,
         whiteouts: Vec::new(),
@@ -133,6 +160,9 @@ fn unpack_with(
     match form {
         LayerForm::Plain => archive::read(&mut plain, limits, |entry| unpacker.entry(entry))?,
         LayerForm::Image => archive::read_layer(&mut plain, limits, |entry| unpacker.entry(entry))?,
+    }
+    if purpose == Purpose::Volume {
+        plain.finish().map_err(|source| ArchiveError::Read { source })?;
     }
     unpacker.hide()?;
     Ok(unpacker.needs)
@@ -164,11 +194,9 @@ impl Unpacker<'_> {
             return self.remember(&name, whiteout);
         }
         let Some((parents, last)) = name.split() else {
-            return match (&entry.kind, self.root_entry) {
-                (Kind::Directory, RootEntry::Applied) => {
-                    self.directory(&name, &self.root, b".", entry.mode, owner(entry))
-                }
-                (Kind::Directory, RootEntry::Ignored) => Ok(()),
+            return match (&entry.kind, self.purpose) {
+                (Kind::Directory, Purpose::Volume) => self.directory(&name, &self.root, b".", entry.mode, owner(entry)),
+                (Kind::Directory, Purpose::Layer) => Ok(()),
                 _ => Err(name.refuse("names no file").into()),
             };
         };

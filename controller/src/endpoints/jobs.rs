@@ -213,6 +213,7 @@ fn on_release(controller: &Controller, call: &Call, app: &App, new: &NewJob) -> 
     }
     validate::mounts(&app.id, &new.volumes, &[])?;
     spec.volumes.clone_from(&new.volumes);
+    spec.container.iter_mut().for_each(|container| container.subpaths.clear());
     Ok(spec)
 }
 

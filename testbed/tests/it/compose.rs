@@ -421,6 +421,8 @@ fn cluster_compose_volumes_start_with_local_files_and_are_identified_as_with_doc
     let create = "slipway volume create --app moved-app";
     has(&laptop.sh(&format!("{create} notes_test --files store")).failed(), &["has files already"]);
     has(&laptop.sh(&format!("{create} more --files absent")).failed(), &["cannot read absent"]);
+    let cut = format!("tar -c -C store . | head -c 512 > cut.tar; {create} more --files cut.tar");
+    has(&laptop.sh(&cut).failed(), &["empty or cut short"]);
     has(&laptop.sh(&format!("{create} more --files store")).ok(), &["Created more"]);
     drop(laptop);
     hosts.purge();

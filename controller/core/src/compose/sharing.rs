@@ -2,6 +2,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use stdx::IntoTree as _;
@@ -29,15 +30,26 @@ fn full_name(app: Option<&App>, spec: &ProcessSpec, volume: &ProcessVolume) -> O
     }
 }
 
-fn written(member: Option<&Member>, spec: &ProcessSpec) -> BTreeSet<VolumeName> {
+/// A volume, and the directory of it that a service mounts, with a final `/`. That is empty for the whole volume.
+type Part = (VolumeName, String);
+
+fn overlaps((volume, path): &Part, (other, other_path): &Part) -> bool {
+    volume == other && (path.starts_with(other_path) || other_path.starts_with(path))
+}
+
+fn written(member: Option<&Member>, spec: &ProcessSpec) -> BTreeSet<Part> {
     let is_written = |volume: &&ProcessVolume| {
         spec.container.as_ref().is_none_or(|container| !container.read_only.contains(&volume.path))
     };
     let app = member.map(|member| &member.app);
-    spec.volumes.iter().filter(is_written).filter_map(|volume| full_name(app, spec, volume)).into_set()
+    let part = |volume: &ProcessVolume| {
+        let subpath = spec.container.as_ref().and_then(|container| container.subpaths.get(&volume.path));
+        Some((full_name(app, spec, volume)?, subpath.map(|path| format!("{path}/")).unwrap_or_default()))
+    };
+    spec.volumes.iter().filter(is_written).filter_map(part).into_set()
 }
 
-fn written_now(member: &Member) -> BTreeSet<VolumeName> {
+fn written_now(member: &Member) -> BTreeSet<Part> {
     member.process().map(|(_, spec)| written(Some(member), spec)).unwrap_or_default()
 }
 
@@ -51,7 +63,7 @@ pub(super) fn successor<'a>(cluster: &Cluster, targets: &Targets<'a>, service: &
         let member = cluster.members.get(*other);
         let shared = member.filter(|member| member.is_on() || member.has_completed()).map(written_now);
         let taken = &written(member, &target.spec) - &shared.unwrap_or_default();
-        Some((taken.intersection(&given_up).next()?.clone(), *other))
+        Some((taken.into_iter().find(|part| given_up.iter().any(|old| overlaps(part, old)))?.0, *other))
     })
 }
 

@@ -19,7 +19,7 @@ pub(super) const META_MANAGED: &str = "compose.managed";
 /// The key of an app with the release that was current when it was stopped.
 pub(super) const META_STOPPED: &str = "compose.stopped";
 
-/// The key of an app with the named volumes that it has mounted: `DOCKER_NAME=VOLUME`, separated by spaces.
+/// The key of an app with the named volumes that it has mounted: `DOCKER_NAME=VOLUME` and `:KEY=VOLUME`, separated by spaces.
 pub(super) const META_VOLUMES: &str = "compose.volumes";
 
 /// The process types of a service that serves HTTP, of one that runs once, and of any other.

@@ -103,7 +103,7 @@ impl<'a> Inputs<'a> {
         self.cluster.members.get(self.service)
     }
 
-    fn current(self) -> Option<&'a Release> {
+    pub(super) fn current(self) -> Option<&'a Release> {
         self.member()?.release.as_ref()
     }
 

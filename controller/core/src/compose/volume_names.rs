@@ -1,7 +1,8 @@
 //! The volume that each source of a project stands for.
 //!
 //! As with Docker, a named volume is identified by its `name`. Apps record the volume of each name, because earlier releases named
-//! volumes after their keys. A directory is part of the volume of a directory above it.
+//! volumes after their keys. They also record the volume of each key, for earlier clients, which send no names. A directory is part of the
+//! volume of a directory above it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -21,6 +22,9 @@ pub(super) const DIRECTORY: &str = "dir";
 pub(super) const ANONYMOUS: &str = "anon";
 const RENAMED: &str = "vol";
 
+/// The prefix of a key in [`META_VOLUMES`]. No name has it.
+const KEY: char = ':';
+
 pub(super) fn derived(prefix: &str, path: &str) -> String {
     volume_name(&ProcessType::parse(prefix).expect("a word is a process type"), path)
 }
@@ -34,7 +38,7 @@ fn of_directory(source: &str) -> String {
     // A path outside the project is made a single name, so that its `..` and its root count.
     source
         .strip_prefix("./")
-        .map_or_else(|| derived(DIRECTORY, &source.replace('/', "_")), |path| derived(DIRECTORY, path))
+        .map_or_else(|| derived(DIRECTORY, &source.replace('/', "|")), |path| derived(DIRECTORY, path))
 }
 
 fn of_key(key: &str) -> String {
@@ -50,12 +54,18 @@ fn ancestors(source: &str) -> impl Iterator<Item = &str> {
     [source].into_iter().chain(above.filter(|path| is_directory(path) && !path.ends_with("/..")))
 }
 
+/// Docker's name of a named volume, if the client has sent it.
+fn identity(mount: &ComposeVolume) -> Option<String> {
+    let name = mount.name.as_ref().filter(|_| mount.source.as_deref().is_some_and(|source| !is_directory(source)))?;
+    Some(name.replace([' ', '=', KEY], "_"))
+}
+
 fn recorded(member: &Member) -> impl Iterator<Item = (&str, &str)> {
     member.app.meta.get(META_VOLUMES).into_iter().flat_map(|text| text.split(' ')).filter_map(|one| one.split_once('='))
 }
 
-/// The place of a mount's files.
-pub(super) struct Place<'a> {
+/// The location of a mount's files.
+pub(super) struct Location<'a> {
     /// The volume's name within its app.
     pub(super) volume: String,
     /// The source that stands for the whole volume.
@@ -66,13 +76,14 @@ pub(super) struct Place<'a> {
 
 /// The volumes of a project's sources.
 pub(super) struct VolumeNames {
-    project: String,
     /// The volumes that the project's apps have.
     existing: BTreeSet<String>,
     /// The directories that services mount.
     directories: BTreeSet<String>,
     /// The volume of each of Docker's names.
     named: BTreeMap<String, String>,
+    /// The volume that each key stood for last.
+    keyed: BTreeMap<String, String>,
 }
 
 impl VolumeNames {
@@ -80,18 +91,23 @@ impl VolumeNames {
         let mounts = project.services.values().flat_map(|service| &service.volumes);
         let sources = mounts.clone().filter_map(|mount| mount.source.clone());
         let mut names = VolumeNames {
-            project: name.into(),
             existing: cluster.members.values().flat_map(|member| member.volumes.iter().cloned()).into_set(),
             directories: sources.filter(|source| is_directory(source)).into_set(),
             named: BTreeMap::new(),
+            keyed: BTreeMap::new(),
         };
         // The record of a volume that exists wins over one that a failed run has left.
         let mut records = Vec::from_iter(cluster.members.values().flat_map(recorded));
         records.sort_by_key(|(_, volume)| !names.existing.contains(*volume));
-        records.into_iter().for_each(|(identity, volume)| names.claim(identity, volume.into()));
-        let mut wanted = Vec::from_iter(mounts.filter_map(|mount| Some((names.identity(mount)?, mount))));
-        wanted
-            .sort_by(|(one, first), (other, second)| (first.name.is_some(), one).cmp(&(second.name.is_some(), other)));
+        for (identity, volume) in records {
+            match identity.strip_prefix(KEY) {
+                Some(key) => drop(names.keyed.entry(key.into()).or_insert_with(|| volume.into())),
+                None => names.claim(identity, volume.into()),
+            }
+        }
+        let own_key = |identity: &str| Some(String::from(identity.strip_prefix(name)?.strip_prefix('_')?));
+        let mut wanted = Vec::from_iter(mounts.filter_map(|mount| Some((identity(mount)?, mount))));
+        wanted.sort_by_key(|(identity, _)| (own_key(identity).is_none(), identity.clone()));
         // A volume without a record is from a release that named it after its key.
         for (identity, mount) in &wanted {
             if let Some(volume) = mount.source.as_deref().map(of_key).filter(|volume| names.existing.contains(volume)) {
@@ -99,10 +115,15 @@ impl VolumeNames {
             }
         }
         for (identity, _) in &wanted {
-            let short = identity.strip_prefix(name).and_then(|rest| rest.strip_prefix('_')).unwrap_or(identity);
+            let key = own_key(identity);
+            let short = key.as_ref().unwrap_or(identity);
             let mut number = 1;
             while !names.named.contains_key(identity) {
-                names.claim(identity, if number == 1 { of_key(short) } else { of_key(&format!("{short}-{number}")) });
+                let volume = if number == 1 { of_key(short) } else { of_key(&format!("{short}-{number}")) };
+                // Any other volume without a record is that of a key which is not in the request.
+                if !names.exists(&volume) || (number == 1 && key.is_some()) {
+                    names.claim(identity, volume);
+                }
                 number += 1;
             }
         }
@@ -116,11 +137,10 @@ impl VolumeNames {
         }
     }
 
-    /// Docker's name of a named volume.
-    fn identity(&self, mount: &ComposeVolume) -> Option<String> {
-        let key = mount.source.as_deref().filter(|source| !is_directory(source))?;
-        let name = mount.name.clone().unwrap_or_else(|| format!("{}_{key}", self.project));
-        Some(name.replace([' ', '='], "_"))
+    /// The volume that an earlier release has made for a key, if the key's name leads to another that exists.
+    pub(super) fn displaced(&self, mount: &ComposeVolume) -> Option<String> {
+        let (own, named) = (of_key(mount.source.as_deref()?), self.named.get(&identity(mount)?)?);
+        (self.exists(&own) && self.exists(named) && !self.named.values().any(|taken| *taken == own)).then_some(own)
     }
 
     pub(super) fn exists(&self, volume: &str) -> bool {
@@ -128,16 +148,18 @@ impl VolumeNames {
     }
 
     /// `None` for an anonymous volume.
-    pub(super) fn place<'a>(&self, mount: &'a ComposeVolume) -> Option<Place<'a>> {
+    pub(super) fn place<'a>(&self, mount: &'a ComposeVolume) -> Option<Location<'a>> {
         let source = mount.source.as_deref()?;
-        if let Some(identity) = self.identity(mount) {
-            return Some(Place { volume: self.named[&identity].clone(), root: source, subpath: mount.subpath.clone() });
+        if !is_directory(source) {
+            let known = identity(mount).map_or_else(|| self.keyed.get(source), |identity| self.named.get(&identity));
+            let volume = known.cloned().unwrap_or_else(|| of_key(source));
+            return Some(Location { volume, root: source, subpath: mount.subpath.clone() });
         }
         // Files stay in the volume that has them, whichever directories are mounted later.
         let existing = ancestors(source).find(|path| self.exists(&of_directory(path)));
         let root = existing.or_else(|| ancestors(source).filter(|path| self.directories.contains(*path)).last());
         let root = root.unwrap_or(source);
-        Some(Place { volume: of_directory(root), root, subpath: source.get(root.len() + 1..).map(String::from) })
+        Some(Location { volume: of_directory(root), root, subpath: source.get(root.len() + 1..).map(String::from) })
     }
 
     /// A mounted directory above the root of a volume, whose services do not see that volume's files.
@@ -147,10 +169,12 @@ impl VolumeNames {
 
     /// The value of [`META_VOLUMES`] for a service. Names that it no longer mounts stay for as long as their volumes exist.
     pub(super) fn record(&self, member: &Member, service: &ComposeService) -> String {
-        let kept = recorded(member).filter(|(_, volume)| self.exists(volume)).map(|(identity, _)| identity.into());
-        let identities: BTreeSet<String> =
-            kept.chain(service.volumes.iter().filter_map(|mount| self.identity(mount))).into_set();
-        let entry = |identity: &String| Some(format!("{identity}={}", self.named.get(identity)?));
-        Vec::from_iter(identities.iter().filter_map(entry)).join(" ")
+        let kept = recorded(member).filter(|(_, volume)| self.exists(volume));
+        let mut entries = kept.map(|(identity, volume)| (String::from(identity), volume)).into_map();
+        for (mount, identity) in service.volumes.iter().filter_map(|mount| Some((mount, identity(mount)?))) {
+            let (key, volume) = (mount.source.as_deref().unwrap_or_default(), self.named[&identity].as_str());
+            entries.extend([(identity, volume), (format!("{KEY}{}", key.replace([' ', '='], "_")), volume)]);
+        }
+        Vec::from_iter(entries.iter().map(|(identity, volume)| format!("{identity}={volume}"))).join(" ")
     }
 }

@@ -14,7 +14,7 @@ use types::{ApiError, Code, VolumeName};
 
 use super::state::{Cluster, Member};
 use super::target::Inputs;
-use super::volume_names::{ANONYMOUS, DIRECTORY, Place, derived, is_directory};
+use super::volume_names::{ANONYMOUS, DIRECTORY, Location, derived, is_directory};
 
 impl<'a> Inputs<'a> {
     /// The service whose app has the volume, or gets it.
@@ -61,7 +61,41 @@ impl<'a> Inputs<'a> {
         current.filter_map(note).collect()
     }
 
-    fn describe(self, mount: &ComposeVolume, place: &Place<'_>) -> Vec<String> {
+    /// Refuse a mount with which the service would not find the files that its user expects.
+    fn check(self, mount: &ComposeVolume, location: &Location<'_>) -> Result<(), ApiError> {
+        let (service, source, root) = (self.service, mount.source.as_deref().unwrap_or_default(), location.root);
+        let mut current = self.member().and_then(Member::process).into_iter().flat_map(|(_, spec)| &spec.volumes);
+        let old = current.find(|volume| volume.path == mount.path).and_then(|volume| volume.name.as_ref());
+        let mut all = self.project.services.values().flat_map(|other| &other.volumes);
+        let is_new = self.is_new(&location.volume);
+        let is_outside = is_directory(source) && !source.starts_with("./");
+        let (text, hint) = match old.filter(|old| **old != location.volume && !self.is_new(old)) {
+            Some(old) if self.volumes.displaced(mount).as_ref() == Some(old) => (
+                format!(
+                    "the volume {source} has the name of another, but service {service} has data of its own in {old}"
+                ),
+                format!("give {source} a name of its own to keep that data, or mount the other key instead"),
+            ),
+            // The path may come from a variable such as HOME, which differs between machines.
+            Some(old) if is_outside && is_new && old.starts_with(&format!("{DIRECTORY}-")) => (
+                format!("{} of service {service} is the volume {old}, but {source} would be a new one", mount.path),
+                "use the path of the first deployment; to start again, deploy once without this mount".into(),
+            ),
+            _ if mount.has_files
+                && is_new
+                && !all.any(|other| other.has_files && other.source.as_deref() == Some(root)) =>
+            {
+                (
+                    format!("the files of {source} cannot be copied on their own, because it is inside {root}"),
+                    format!("list {root} under x-slipway.copy instead"),
+                )
+            }
+            _ => return Ok(()),
+        };
+        Err(ApiError::new(Code::Conflict, text).hint(hint))
+    }
+
+    fn describe(self, mount: &ComposeVolume, place: &Location<'_>) -> Vec<String> {
         let (source, path, name) = (mount.source.as_deref().unwrap_or_default(), &mount.path, &place.volume);
         let is_new = self.is_new(name);
         let mut notes = Vec::new();
@@ -85,8 +119,11 @@ impl<'a> Inputs<'a> {
             _ if is_directory(source) => {
                 notes.push(format!("{source} is outside the project, so {path} is the volume {name}"))
             }
-            _ if mount.name.is_some() && is_new => notes.push(format!("{path} is the new, empty volume {name}")),
+            _ if is_new && self.current().is_some() => notes.push(format!("{path} is the new, empty volume {name}")),
             _ => {}
+        }
+        if mount.has_files && !is_new && source != place.root {
+            notes.push(format!("the local files of {source} are not copied, because that volume exists"));
         }
         let outer = self.volumes.split_from(place.root);
         notes.extend(outer.map(|outer| {
@@ -112,6 +149,7 @@ pub(super) fn add(
     for mount in &inputs.own().volumes {
         let mut name = derived(ANONYMOUS, &mount.path);
         if let Some(place) = inputs.volumes.place(mount) {
+            inputs.check(mount, &place)?;
             notes.extend(inputs.describe(mount, &place));
             name = place.volume;
             container.subpaths.extend(place.subpath.map(|subpath| (mount.path.clone(), subpath)));

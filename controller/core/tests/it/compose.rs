@@ -420,6 +420,9 @@ fn with_mounts(mounts: &[(&str, serde_json::Value)]) -> ComposeProject {
     let service = |(name, mount): &(&str, serde_json::Value)| {
         let mut mount = mount.clone();
         mount["path"] = json!("/data");
+        if let Some(key) = mount["source"].as_str().filter(|key| mount["name"].is_null() && !key.contains('/')) {
+            mount["name"] = json!(format!("{NAME}_{key}"));
+        }
         ((*name).to_owned(), json!({ "volumes": [mount] }))
     };
     project(&serde_json::Value::Object(mounts.iter().map(service).collect()))
@@ -467,13 +470,40 @@ fn name_identifies_a_volume() {
 fn volume_that_was_named_after_its_key_keeps_its_data() {
     let named = |name: Option<&str>| with_mounts(&[("app", json!({ "source": "store", "name": name }))]);
     let mut world = World::default();
-    world.converge(&named(None));
-    world.cluster.members.get_mut("app").unwrap().app.meta.remove("compose.volumes").unwrap();
+    let of_earlier_client = project(&json!({ "app": { "volumes": [{ "source": "store", "path": "/data" }] } }));
+    world.converge(&of_earlier_client);
     assert!(world.converge(&named(Some("notes_live"))).is_empty());
     for (name, volume) in [(Some("notes_test"), "notes_test"), (None, "store-2"), (Some("notes_live"), "store")] {
         world.converge(&named(name));
         assert_eq!(world.place("app"), volume, "{name:?}");
+        assert!(world.converge(&of_earlier_client).is_empty());
     }
+}
+
+#[test]
+fn mounts_that_would_lose_sight_of_data_are_refused() {
+    let mount = |service, source: &str| (service, json!({ "source": source, "path": "/data" }));
+    let refusal = |world: &World, mounts: &[_]| plan(NAME, &with_mounts(mounts), &world.cluster).unwrap_err().message;
+    let mut world = World::default();
+    world.converge(&project(
+        &json!({ "x": { "volumes": [mount("x", "a").1] }, "y": { "volumes": [mount("y", "b").1] } }),
+    ));
+    let same = [("x", json!({ "source": "a", "name": "n" })), ("y", json!({ "source": "b", "name": "n" }))];
+    assert!(refusal(&world, &same).contains("service y has data of its own in b"));
+    world.converge(&with_mounts(&[mount("x", "/home/ann/data")]));
+    assert!(refusal(&world, &[mount("x", "/root/data")]).contains("would be a new one"));
+    let inner = ("z", json!({ "source": "/srv/app/db", "has_files": true }));
+    assert!(refusal(&world, &[mount("w", "/srv/app"), inner]).contains("cannot be copied on their own"));
+}
+
+#[test]
+fn only_the_writer_of_the_same_directory_hands_over() {
+    let directory = |service, source: &str| (service, json!({ "source": source }));
+    let mut world = World::default();
+    world.converge(&with_mounts(&[directory("all", "./data"), directory("db", "./data/a")]));
+    let with_new = |source| with_mounts(&[directory("all", "./data"), directory("new", source)]);
+    assert_eq!(plan(NAME, &with_new("./data/a"), &world.cluster).unwrap_err().fault(), Fault::VolumeInUse);
+    assert_eq!(world.converge(&with_new("./data/b")), ["new"]);
 }
 
 #[test]

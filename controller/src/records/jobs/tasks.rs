@@ -66,6 +66,7 @@ pub(crate) fn template_of(
         Some(VolumeMount { volume: name, path: volume.path.clone(), each_host: false })
     };
     spec.volumes = work.volumes.iter().filter_map(mount).collect();
+    spec.container.iter_mut().for_each(|container| container.subpaths.clear());
     JobTemplate { spec, omni: false, tags: std::collections::BTreeMap::new() }
 }
 
