@@ -503,7 +503,8 @@ fn only_the_writer_of_the_same_directory_hands_over() {
     world.converge(&with_mounts(&[directory("all", "./data"), directory("db", "./data/a")]));
     let with_new = |source| with_mounts(&[directory("all", "./data"), directory("new", source)]);
     assert_eq!(plan(NAME, &with_new("./data/a"), &world.cluster).unwrap_err().fault(), Fault::VolumeInUse);
-    assert_eq!(world.converge(&with_new("./data/b")), ["new"]);
+    let beside = plan(NAME, &with_new("./data/b"), &world.cluster).unwrap();
+    assert!(beside.services.iter().all(|service| !service.hands_over));
 }
 
 #[test]
