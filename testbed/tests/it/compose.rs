@@ -370,9 +370,10 @@ fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource(
 const MOVED: &str = r#"
 name: moved
 x-slipway: {copy: [./data]}
+x-part: &part {type: volume, source: store, target: /part, volume: {subpath: a/b}}
 x-base: &base {image: "box:1", command: "httpd -f -p 80", expose: [80], stop_grace_period: 0s}
 services:
-  app: {<<: *base, volumes: ["./data:/data", "store:/store", "/srv/moved:/outside"]}
+  app: {<<: *base, volumes: ["./data:/data", "store:/store", "/srv/moved:/outside", *part]}
   files: {<<: *base, user: app, volumes: ["./data/uploads:/srv", "./data/new/er:/new"]}
 volumes:
   store: {name: "notes_${STAGE:-live}", x-slipway: {from: store.tar.gz}}
@@ -400,6 +401,7 @@ fn cluster_compose_volumes_start_with_local_files_and_are_identified_as_with_doc
     assert_eq!(laptop.inside("moved-app", script).ok(), format!("1000:1001:750\n1000:1001:600\nphoto\nkept\n{sum}"));
     let _ = laptop.inside("moved-files", "echo more >> /srv/a.txt; echo new > /new/b.txt").ok();
     assert_eq!(laptop.inside("moved-app", "cat /data/uploads/a.txt /data/new/er/b.txt").ok(), "photo\nmore\nnew\n");
+    assert_eq!(laptop.inside("moved-app", "touch /part/c; ls /store/a/b").ok(), "c\n");
     assert_eq!(laptop.said("compose up").matches(" unchanged ").count(), 2);
 
     // A link in the volume leads to no directory of the host.
@@ -414,7 +416,10 @@ fn cluster_compose_volumes_start_with_local_files_and_are_identified_as_with_doc
 
     has(&laptop.sh("STAGE=test slipway compose up 2>&1").ok(), &["stops mounting the volume notes_live at /store"]);
     assert_eq!(laptop.inside("moved-app", "cat /store/kept").ok(), "kept\n");
-    laptop.write("compose.yaml", MOVED.replace("\"store:", "\"notes:").replace("  store:", "  notes:"));
+    laptop.write(
+        "compose.yaml",
+        MOVED.replace("\"store:", "\"notes:").replace("  store:", "  notes:").replace(": store,", ": notes,"),
+    );
     laptop.said("compose up");
     assert_eq!(laptop.inside("moved-app", "cat /store/kept").ok(), "live\n");
 

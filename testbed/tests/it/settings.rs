@@ -99,7 +99,7 @@ const OTHER_KEYS: [(&str, &str); 5] = [
         "they order deployments: the controller's core",
     ),
     (
-        "ATTACHMENT NETWORK VOLUME SERVICE.links SERVICE.networks PORT.published",
+        "ATTACHMENT NETWORK VOLUME VOLUME_OPTIONS.subpath SERVICE.links SERVICE.networks PORT.published",
         "they relate services to one another: `compose.rs`",
     ),
     ("RESOURCES PORT.protocol", "they only hold other keys, or have one accepted value"),
