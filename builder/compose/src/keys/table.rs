@@ -279,8 +279,12 @@ const BIND_OPTIONS: &[Key] = &[
     Key("selinux", Text, MOUNT_TUNING),
 ];
 
-const VOLUME_OPTIONS: &[Key] =
-    &[Key("labels", Opaque, LABELS), Key("nocopy", Flag, Honoured), Key("subpath", Text, Honoured)];
+const VOLUME_OPTIONS: &[Key] = &[
+    Key("labels", Opaque, LABELS),
+    Key("nocopy", Flag, Honoured),
+    // A missing directory is created, where Docker would refuse the mount.
+    Key("subpath", Text, Honoured),
+];
 
 pub(crate) const NETWORK: &[Key] = &[
     Key("attachable", Flag, Ignored("only the services of the project join its networks")),
