@@ -7,6 +7,7 @@ pub(crate) mod container;
 pub(crate) mod credentials;
 pub(crate) mod datastores;
 pub(crate) mod deployments;
+pub(crate) mod exits;
 pub(crate) mod formations;
 pub(crate) mod garbage;
 pub(crate) mod images;

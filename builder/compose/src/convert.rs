@@ -137,6 +137,7 @@ impl Converter<'_> {
             replicas: service.scale,
             resources: self.resources(),
             never_restarts: service.restart == Some(Restart::No),
+            restarts_on_failure: service.restart == Some(Restart::OnFailure),
             user: service.user.clone().filter(|user| !user.is_empty()),
             working_dir: service.working_dir.clone().filter(|directory| !directory.is_empty()),
             init: service.init.unwrap_or(false),
@@ -169,13 +170,11 @@ impl Converter<'_> {
         let is_needed = self.project.services.values().any(|other| other.depends_on.contains_key(self.name));
         let serves = !service.ports.is_empty() || !service.expose.is_empty() || service.healthcheck.is_some();
         let may_be_task = !is_needed && !serves && !service.depends_on.is_empty();
-        if may_be_task && matches!(service.restart, None | Some(Restart::OnFailure)) {
+        if may_be_task && service.restart.is_none() {
             self.note(
                 "restart",
                 "is restarted when it exits; if it is a task that must run only once, set restart to \"no\"",
             );
-        } else if service.restart == Some(Restart::OnFailure) {
-            self.note("restart", "a service that has come up is restarted after an exit with status 0 too");
         }
     }
 

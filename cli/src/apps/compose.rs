@@ -283,14 +283,20 @@ fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
     show::services(context, name, &services)
 }
 
-/// An earlier controller refuses the names of volumes. It gets the request without them, and identifies volumes by their keys.
+/// An earlier controller refuses the names of volumes and `on-failure`. It gets the request without them.
 fn plan(controller: &Client, name: &str, request: &mut Request) -> Result<ComposePlan, CallError> {
     match controller.call(&endpoints::COMPOSE_PLAN, &[name], &request.project) {
+        Err(CallError::Refused(error)) if error.message.contains("unknown field `restarts_on_failure`") => {
+            term::note("note: this cluster's version restarts a service with `on-failure` after status 0 too");
+            request.project.services.values_mut().for_each(|service| service.restarts_on_failure = false);
+            plan(controller, name, request)
+        }
         Err(CallError::Refused(error)) if error.message.contains("unknown field `name`") => {
             let mounts = request.project.services.values_mut().flat_map(|service| &mut service.volumes);
             mounts
                 .filter(|mount| !mount.source.as_ref().is_some_and(|source| source.contains('/')))
                 .for_each(|mount| mount.name = None);
+            request.project.services.values_mut().for_each(|service| service.restarts_on_failure = false);
             controller.call(&endpoints::COMPOSE_PLAN, &[name], &request.project)
         }
         outcome => outcome,

@@ -161,6 +161,8 @@ pub struct Failure {
     pub reason: DownReason,
     /// Run time of the job.
     pub lived: Duration,
+    /// Whether its restart policy forbids a replacement.
+    pub is_final: bool,
 }
 
 /// State of the cell, as input to a deployment.

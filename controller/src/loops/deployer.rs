@@ -27,7 +27,7 @@ use self::mirror::Mirror;
 use self::routers::Routers;
 use self::running::Running;
 use self::watch::Watches;
-use crate::changes::formations;
+use crate::changes::{exits, formations};
 use crate::limits::INBOX_MAX;
 use crate::loops::leader::Leading;
 use crate::records::change::{By, Change, json, now_text};
@@ -149,6 +149,7 @@ impl Deployer {
                 self.step_all(&controller);
                 self.rescale(&controller);
                 self.complete_scales(&controller);
+                self.count_exits(&controller);
                 self.watches.look(&controller, &self.mirror);
             }
         }
@@ -189,6 +190,17 @@ impl Deployer {
             Message::Elected(leading) => {
                 self.leading = Some(leading);
                 self.running.clear();
+            }
+        }
+    }
+
+    /// Take the jobs that are not replaced out of their formations. A deployment first needs to see them.
+    fn count_exits(&self, controller: &Controller) {
+        for (claim, status) in self.mirror.exited() {
+            if !self.active.contains_key(claim.value.spec.app.as_str())
+                && let Err(error) = exits::record(controller, claim, status)
+            {
+                log::warn!(job:% = claim.value.job, error:% = error; "failed to record an exit; retrying");
             }
         }
     }

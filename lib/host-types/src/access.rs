@@ -62,8 +62,8 @@ pub const METRICS_SCOPE: &str = "_metrics";
 pub trait Guarded {
     /// The app's id.
     fn id(&self) -> &AppId;
-    /// The app whose grants also apply to this one.
-    fn parent(&self) -> Option<&AppId>;
+    /// The apps whose grants also apply to this one.
+    fn parents(&self) -> [Option<&AppId>; 2];
     /// The highest role that anybody but a cluster admin can have for the app, if any.
     fn role_max(&self) -> Option<Role>;
 }
@@ -104,7 +104,7 @@ impl Grant {
         if self.role == Role::ClusterAdmin {
             return true;
         }
-        let has_parent = app.parent().is_some_and(|parent| self.apps.contains(parent));
+        let has_parent = app.parents().into_iter().flatten().any(|parent| self.apps.contains(parent));
         let among = self.apps.is_empty() || self.apps.contains(app.id()) || has_parent;
         needed <= self.role && among && app.role_max().is_some_and(|max| needed <= max)
     }

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::AppId;
+use crate::job::DownReason;
 
 /// The metadata key of an artifact whose only layer holds the files of [`Container::mounts`].
 pub const META_FILES: &str = "compose.files";
@@ -47,6 +48,44 @@ pub struct Container {
     /// Whether the health check only delays the start: the job is up when the check passes or its start timeout expires.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub check_is_optional: bool,
+    /// The exits after which a job is replaced. After any other, the job count of its process type goes down by one.
+    #[serde(skip_serializing_if = "Restart::is_always")]
+    pub restart: Restart,
+    /// Whether a job that is not replaced after an exit with status 0 counts as up in its deployment.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub may_complete: bool,
+}
+
+/// A restart policy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Restart {
+    /// After any exit.
+    #[default]
+    Always,
+    /// Unless the status is 0.
+    OnFailure,
+    /// Never.
+    No,
+}
+
+impl Restart {
+    fn is_always(&self) -> bool {
+        *self == Restart::Always
+    }
+}
+
+impl Container {
+    /// The exit status of a job that has ended by itself, if it is not replaced. One that was lost or could not start always is.
+    #[must_use]
+    pub fn final_status(&self, reason: &DownReason) -> Option<i32> {
+        let status = match reason {
+            DownReason::Exited { code } => *code,
+            DownReason::Signaled { signal, .. } => 128 + signal,
+            DownReason::Failed { .. } | DownReason::Lost => return None,
+        };
+        (self.restart == Restart::No || (self.restart == Restart::OnFailure && status == 0)).then_some(status)
+    }
 }
 
 /// A user, resolved with the accounts of an image.

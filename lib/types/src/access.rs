@@ -15,8 +15,8 @@ impl Guarded for App {
         &self.id
     }
 
-    fn parent(&self) -> Option<&AppId> {
-        self.preview.as_ref().map(|preview| &preview.parent)
+    fn parents(&self) -> [Option<&AppId>; 2] {
+        [self.preview.as_ref().map(|preview| &preview.parent), None]
     }
 
     fn role_max(&self) -> Option<Role> {

@@ -23,6 +23,9 @@ pub const META_SERVICE: &str = "compose.service";
 /// service discovery, or `leader.` and such a name.
 pub const META_HOSTS: &str = "compose.hosts";
 
+/// The metadata key of an app with the last job that exited and was not replaced: its release and its exit status.
+pub const META_EXITED: &str = "compose.exited";
+
 /// The entries of [`META_HOSTS`] in an app's metadata.
 pub fn hosts(meta: &Map) -> impl Iterator<Item = (&str, &str)> {
     meta.get(META_HOSTS).into_iter().flat_map(|text| text.split(' ')).filter_map(|entry| entry.split_once('='))
@@ -88,6 +91,9 @@ pub struct ComposeService {
     pub resources: Resources,
     /// Whether the restart policy is `no`.
     pub never_restarts: bool,
+    /// Whether the restart policy is `on-failure`.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub restarts_on_failure: bool,
     /// The user, as `USER` or `USER:GROUP`.
     pub user: Option<String>,
     /// The working directory.
@@ -272,7 +278,7 @@ pub struct ComposeStatus {
     pub service: String,
     /// The name of its app.
     pub app: AppName,
-    /// `running`, `degraded`, `deploying`, `completed`, `managed`, `stopped` or `not deployed`.
+    /// `running`, `degraded`, `deploying`, `completed`, `exited`, `managed`, `stopped` or `not deployed`.
     pub state: String,
     /// The name of the image, or of the provider of a managed resource.
     #[serde(default)]

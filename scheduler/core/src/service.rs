@@ -78,12 +78,23 @@ struct Members<'a> {
     crashes: Crashes,
 }
 
+/// Whether a job's restart policy forbids a replacement. Its claim counts until the controller stops it and lowers the count.
+fn is_final(target: &Target<'_>, claim: &ClaimEntry) -> bool {
+    let want = target.want.filter(|(_, want)| want.count > 0 && claim.stop.is_none());
+    let container = want.and_then(|(_, want)| want.template.spec.container.as_ref());
+    container.zip(claim.down.as_deref()).is_some_and(|(container, reason)| container.final_status(reason).is_some())
+}
+
 fn members<'a>(draft: &mut Draft<'a>, target: &Target<'_>) -> Members<'a> {
     let cell = draft.cell;
     let mut members = Members { crashes: cell.crashes(&target.key), ..Members::default() };
     let Some(ix) = cell.group_ix(&target.key) else { return members };
     for claim in cell.group(ix).members.iter().map(|ix| cell.claim_at(*ix)) {
         if claim.lifecycle == Lifecycle::Batch {
+            continue;
+        }
+        if is_over(claim) && is_final(target, claim) {
+            members.active.push(claim);
             continue;
         }
         if is_over(claim) {

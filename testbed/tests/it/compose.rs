@@ -1,15 +1,13 @@
 //! Compose projects, deployed by the client-only binary with a token.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 
 use serde_json::{Value, json};
 use testbed::load::Load;
-use testbed::shell::{self, Output};
-use testbed::{Cluster, Hosts, images};
+use testbed::{Hosts, images};
 
 use crate::ANSWER;
+use crate::laptop::{Laptop, has};
 
 /// `web` resolves `api` once, as nginx does, and answers with the page of `api`.
 const SHOP: &str = r#"
@@ -66,59 +64,6 @@ const PROXY: &str = r#"#!/bin/sh
 page=$(wget -qO- "http://$(cat /tmp/api):5000") || printf 'Status: 502 Bad Gateway\r\n'
 printf 'Content-Length: %s\r\n\r\n%s' "${#page}" "$page"
 "#;
-
-/// A directory on a machine that has only the client and a token.
-struct Laptop<'a> {
-    host: &'a Cluster,
-    dir: PathBuf,
-    variables: Vec<(&'static str, String)>,
-}
-
-impl<'a> Laptop<'a> {
-    fn new(host: &'a Cluster, dir: &str, role: &str) -> Laptop<'a> {
-        let variables = host.login(&[&format!("{role}-{:.8}", os::entropy::uuid()), "--role", role]).into();
-        Laptop { host, dir: host.path(dir), variables }
-    }
-
-    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
-        let path = self.dir.join(name);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(&path, &content).unwrap();
-        let mode = if content.as_ref().starts_with(b"#!") { 0o700 } else { 0o600 };
-        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
-    }
-
-    fn sh(&self, script: &str) -> Output {
-        let mut command = self.host.command("sh".as_ref());
-        command.args(["-ec", &format!("cd \"$DIR\"; slipway() {{ \"$CLIENT\" \"$@\"; }}\n{script}")]);
-        shell::run(command.envs(self.variables.clone()).env("CLIENT", shell::client_binary()).env("DIR", &self.dir))
-    }
-
-    /// Everything that a successful command prints.
-    #[expect(clippy::print_stdout, reason = "a failed test shows the commands before it")]
-    fn said(&self, command: &str) -> String {
-        let text = self.sh(&format!("slipway {command} 2>&1")).ok();
-        println!("$ slipway {command}\n{text}");
-        text
-    }
-
-    /// The jobs of an app that are up.
-    fn jobs(&self, app: &str) -> Vec<String> {
-        let jobs: Vec<Value> = serde_json::from_str(&self.sh(&format!("slipway ps --json -a {app}")).ok()).unwrap();
-        jobs.iter().filter(|job| job["state"] == "up").map(|job| job["id"].as_str().unwrap().to_owned()).collect()
-    }
-
-    fn inside(&self, app: &str, script: &str) -> Output {
-        self.sh(&format!("slipway exec -a {app} {} -- sh -c '{script}'", self.jobs(app)[0]))
-    }
-}
-
-#[track_caller]
-fn has(text: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(text.contains(part), "{part:?} is not in:\n{text}");
-    }
-}
 
 #[test]
 fn cluster_compose_project_runs_across_hosts_and_changes_one_service_at_a_time() {
@@ -458,6 +403,41 @@ fn cluster_compose_service_that_loads_its_data_outlasts_its_health_check() {
     testkit::wait_until("the service", ANSWER, || (laptop.jobs("slow-db") == [job.clone()]).then_some(()));
     laptop.said("compose up");
     assert_eq!(laptop.inside("slow-db", "cat /data/starts").ok(), "start\n");
+    drop(laptop);
+    hosts.purge();
+}
+
+/// Each service counts its starts in a file of its name. `flaky` fails twice.
+const TASKS: &str = r#"
+x-base: &base {image: "box:1", volumes: ["data:/data"], stop_grace_period: 0s}
+services:
+  web: {<<: *base, command: "httpd -f -p 80 -h /data", ports: [80]}
+  quick: {<<: *base, restart: "no", command: "sh -c 'echo >> /data/quick'"}
+  late: {<<: *base, restart: "no", command: "sh -c 'echo >> /data/late; until [ -e /data/go ]; do sleep 1; done; exit 3'"}
+  flaky: {<<: *base, restart: on-failure, command: "sh -c 'echo >> /data/flaky; [ $$(wc -l < /data/flaky) = 3 ]'"}
+volumes: {data: {}}
+"#;
+
+#[test]
+fn cluster_compose_restart_policies_decide_whether_a_job_is_replaced() {
+    let mut hosts = Hosts::start(1);
+    images::import(&hosts.hosts[0], "box:1", &[images::busybox()], &json!({}));
+    let laptop = Laptop::new(&hosts.hosts[0], "jobs", "app-admin");
+    laptop.write("compose.yaml", TASKS);
+    let states = || {
+        let services: Vec<Value> = serde_json::from_str(&laptop.sh("slipway compose ps --json").ok()).unwrap();
+        Vec::from_iter(services.iter().map(|service| service["state"].as_str().unwrap().to_owned())).join(" ")
+    };
+    let starts = || laptop.inside("jobs-web", "cd /data; for f in flaky late quick; do wc -l < $f; done").ok();
+    laptop.said("compose up");
+    assert_eq!(states(), "completed running completed running");
+    let _ = laptop.inside("jobs-web", "touch /data/go").ok();
+    testkit::wait_until("the exit", ANSWER, || (states() == "completed exited completed running").then_some(()));
+    assert_eq!(starts(), "3\n1\n1\n");
+
+    let said = laptop.sh("slipway compose up").failed();
+    has(&said, &["unchanged jobs-quick", "unchanged jobs-flaky", "deploy jobs-late: start", "service late"]);
+    assert_eq!(starts(), "3\n2\n1\n");
     drop(laptop);
     hosts.purge();
 }

@@ -34,6 +34,7 @@ mod hosts;
 mod image_habits;
 mod images;
 mod journey;
+mod laptop;
 mod limits;
 mod manual;
 mod metrics;

@@ -100,7 +100,15 @@ impl Member {
     pub fn has_completed(&self) -> bool {
         let is_stopped = self.app.meta.get(META_STOPPED).map(String::as_str)
             == self.app.release.as_ref().map(types::ReleaseId::as_str);
-        self.process().is_some_and(|(kind, _)| kind.as_str() == ONE_SHOT) && !is_stopped
+        let has_exited = self.exit_status() == Some(0) && self.jobs() == 0;
+        (has_exited || self.process().is_some_and(|(kind, _)| kind.as_str() == ONE_SHOT)) && !is_stopped
+    }
+
+    /// The status of the last job of the current release that exited and was not replaced.
+    #[must_use]
+    pub fn exit_status(&self) -> Option<i32> {
+        let (release, status) = self.app.meta.get(types::compose::META_EXITED)?.split_once(' ')?;
+        status.parse().ok().filter(|_| self.app.release.as_ref().is_some_and(|current| current.as_str() == release))
     }
 
     /// The engine and the resource that replace the service.

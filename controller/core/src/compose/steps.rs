@@ -302,7 +302,7 @@ impl ServicePlan {
         let differences = inputs.differences(&target);
         if let Some(member) = inputs.member() {
             self.link(inputs, member, databases)?;
-            if differences.is_empty() && member.jobs() != target.jobs {
+            if differences.is_empty() && member.jobs() != target.jobs && member.exit_status().is_none() {
                 self.add(Phase::Start, Step::Scale(target.counts()), &format!("replicas {}", target.jobs));
             }
         }

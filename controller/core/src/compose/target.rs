@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use stdx::IntoTree as _;
 use types::app::{Image, Map, ProcessSpec, Release, Stopping};
 use types::compose::{ComposeFiles, ComposeProject, ComposeService, META_SERVICE};
-use types::container::{Container, RunAs};
+use types::container::{Container, Restart, RunAs};
 use types::job::{DEFAULT_MEMORY_BYTES, Resources};
 use types::process::Overrides;
 use types::units::format_binary_size;
@@ -184,7 +184,8 @@ impl<'a> Inputs<'a> {
     fn jobs(self) -> u32 {
         let replicas = self.own().replicas.unwrap_or(1);
         let is_applied = |member: &&Member| member.app.meta.get(META_REPLICAS) == Some(&replicas.to_string());
-        let is_on = |member: &&Member| member.jobs() > 0 || !member.app.wake.is_empty();
+        let is_on =
+            |member: &&Member| (member.jobs() > 0 && member.exit_status().is_none()) || !member.app.wake.is_empty();
         self.member().filter(is_applied).filter(is_on).map_or(replicas, Member::jobs)
     }
 
@@ -205,7 +206,14 @@ impl<'a> Inputs<'a> {
         let image = image.map(|(_, image)| image);
         let (port, check_is_optional) = ports::checked_port(own, image);
         let serves = kind != ONE_SHOT;
+        let restart = match (own.never_restarts, own.restarts_on_failure) {
+            (true, _) if serves => Restart::No,
+            (_, true) if serves => Restart::OnFailure,
+            _ => Restart::Always,
+        };
         let mut container = Container {
+            restart,
+            may_complete: restart != Restart::Always && may_complete(own),
             user: own.user.as_ref().map(user),
             working_dir: own.working_dir.clone(),
             hostname: own.hostname.clone(),
@@ -279,8 +287,7 @@ impl<'a> Inputs<'a> {
         let is_image_new = release.artifacts.first() != target.artifact.as_ref();
         let is_built_again = release.meta.get(META_BUILD) != target.meta.get(META_BUILD);
         let layer = self.current_image(1).map(|(_, files)| &files.digest);
-        let is_off =
-            if kind.as_str() == ONE_SHOT { !member.has_completed() } else { member.jobs() == 0 && target.jobs > 0 };
+        let is_off = !member.has_completed() && (kind.as_str() == ONE_SHOT || (member.jobs() == 0 && target.jobs > 0));
         let parts = [
             (if self.own().build.is_some() { "build" } else { "image" }, is_image_new || is_built_again),
             ("command", old.overrides != new.overrides || old.args != new.args),
@@ -291,6 +298,7 @@ impl<'a> Inputs<'a> {
                 layer != target.files.as_ref().map(|files| &files.layer)
                     || old_container.mounts != new_container.mounts,
             ),
+            ("restart policy", old_container.restart != new_container.restart),
             ("limits", old.resources != new.resources),
             ("restart after a dependency", release.meta.get(META_AFTER) != target.meta.get(META_AFTER)),
             ("start", is_off),

@@ -354,7 +354,7 @@ impl Deployer {
         let is_hopeless = |failure: &&Failure| {
             let has_waited =
                 matches!(failure.reason, DownReason::Failed { .. }) && failure.lived + START_SLACK >= enough;
-            has_waited || failure.reason.fault() == Some(Fault::BadResponse)
+            has_waited || failure.is_final || failure.reason.fault() == Some(Fault::BadResponse)
         };
         let late = observed.late.iter().find(|late| !self.order.may_be_late.contains(&late.process_type));
         match observed.failures.iter().find(is_hopeless).or(late) {

@@ -135,7 +135,7 @@ impl Cell {
         let job = self.jobs.remove(at);
         if job.side == Which::New && job.stays() {
             let id = JobId::parse(&format!("h-{}", job.id)).unwrap();
-            self.failures.push(Failure { job: id, process_type: job.process_type, reason, lived });
+            self.failures.push(Failure { job: id, process_type: job.process_type, reason, lived, is_final: false });
         }
     }
 

@@ -94,6 +94,7 @@ impl Session {
             ),
             ["exit"] => self.crash(DownReason::Exited { code: 0 }, Duration::from_millis(50)),
             ["late", kind] => self.cell.late.push(Failure {
+                is_final: false,
                 job: "h-1".parse().unwrap(),
                 process_type: kind.parse().unwrap(),
                 reason: DownReason::Failed {

@@ -22,6 +22,7 @@ use types::{AppId, Fault, JobId, ProcessType, ReleaseId};
 
 pub(super) use self::rows::{CellRow, read, remove};
 use super::routers::Routers;
+use crate::changes::exits;
 use crate::records::jobs::convert::{from_claim, from_ended};
 
 /// The rows of one table.
@@ -281,6 +282,7 @@ impl Mirror {
                 continue;
             }
             let state = self.status.get(id).map(|row| &row.value.state).filter(|state| is_there || state.is_down());
+            let state = if has_completed(&claim.value, state) { Some(&JobState::Up) } else { state };
             let seen = side.jobs.entry(claim.value.spec.process_type.clone()).or_default();
             let before = seen.stopping;
             count(seen, state, claim.value.stop.is_some());
@@ -301,11 +303,13 @@ impl Mirror {
         for (id, claim) in self.claims_of(&record.app, &record.new_release) {
             let Some(row) = self.status.get(id) else { continue };
             let JobState::Down(reason) = &row.value.state else { continue };
-            if claim.value.stop.is_none() && row.revision > since {
+            let state = Some(&row.value.state);
+            if claim.value.stop.is_none() && row.revision > since && !has_completed(&claim.value, state) {
                 let lived = row.value.ended_ms.saturating_sub(row.value.started_ms);
                 let failure =
                     failure(&claim.value.job, &claim.value.spec.process_type, reason, row.value.started_ms, lived);
-                found.insert(claim.value.job.clone(), (row.revision, failure));
+                let is_final = exits::final_status(&claim.value, &row.value.state).is_some();
+                found.insert(claim.value.job.clone(), (row.revision, Failure { is_final, ..failure }));
             }
         }
         for (revision, failure) in self.ended_unasked(record, since) {
@@ -334,6 +338,15 @@ impl Mirror {
             let lived = end.ended_ms.saturating_sub(end.started_ms);
             (ours && end.cause == EndCause::Unasked && row.created > since)
                 .then(|| (row.revision, failure(&end.job, &end.process_type, &end.reason, end.started_ms, lived)))
+        })
+    }
+
+    /// The jobs that have exited and are not replaced, each with its exit status.
+    pub(super) fn exited(&self) -> impl Iterator<Item = (&Row<Claim>, i32)> {
+        let down = self.status.values().filter(|row| row.value.state.is_down());
+        down.filter_map(|row| {
+            let claim = self.claims.get(&row.id)?;
+            Some((claim, exits::final_status(&claim.value, &row.value.state)?))
         })
     }
 
@@ -430,6 +443,12 @@ impl Mirror {
     }
 }
 
+/// Whether a job has done its work, so that its deployment need not wait for it.
+fn has_completed(claim: &Claim, state: Option<&JobState>) -> bool {
+    claim.spec.container.as_ref().is_some_and(|container| container.may_complete)
+        && state.and_then(|state| exits::final_status(claim, state)) == Some(0)
+}
+
 fn count(seen: &mut Seen, state: Option<&JobState>, asked_to_stop: bool) {
     match state {
         Some(JobState::Down(_)) => {}
@@ -443,5 +462,5 @@ fn count(seen: &mut Seen, state: Option<&JobState>, asked_to_stop: bool) {
 fn failure(job: &JobId, process_type: &ProcessType, reason: &DownReason, started: u64, lived: u64) -> Failure {
     // One that was never started has not lived since 1970.
     let lived = if started == 0 { Duration::ZERO } else { Duration::from_millis(lived) };
-    Failure { job: job.clone(), process_type: process_type.clone(), reason: reason.clone(), lived }
+    Failure { job: job.clone(), process_type: process_type.clone(), reason: reason.clone(), lived, is_final: false }
 }

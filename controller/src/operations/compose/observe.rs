@@ -14,6 +14,7 @@ use types::route::{Route, RouteKind};
 use types::{ApiError, AppId, ReleaseId, VolumeName};
 
 use crate::changes::deployments::queue;
+use crate::changes::exits;
 use crate::endpoints::routes;
 use crate::records::deployments;
 use crate::records::lookup::find_app_by_id;
@@ -24,7 +25,7 @@ use crate::records::{jobs, secrets};
 /// Whether a deployment or a resource operation of the app is in progress.
 pub(crate) fn is_busy(controller: &Controller, app: &App) -> Result<bool, ApiError> {
     let is_operating = operation::of_app(&controller.store, &app.id)?.iter().any(|one| !one.phase.is_final());
-    Ok(is_operating || queue::of(controller, app)?.first().is_some())
+    Ok(is_operating || queue::of(controller, app)?.first().is_some() || exits::is_pending(controller, &app.id)?)
 }
 
 /// Whether a job of the app's service is on a host and has not exited.
@@ -134,6 +135,7 @@ pub(crate) fn status(controller: &Controller, call: &Call, cluster: &Cluster) ->
             _ if member.database().is_some() => "managed",
             None => "not deployed",
             _ if member.has_completed() => "completed",
+            _ if desired == 0 && member.exit_status().is_some_and(|status| status != 0) => "exited",
             _ if desired == 0 => "stopped",
             _ if up < desired => "degraded",
             _ => "running",

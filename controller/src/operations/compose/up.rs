@@ -266,6 +266,9 @@ impl Run<'_, '_> {
                         }
                         Some(failed) => Err(not_deployed(member, &self.project.services[&service], &failed, version)),
                         None if member.has_completed() => Ok(format!("v{version} has completed")),
+                        None if member.jobs() == 0 && member.exit_status().is_some() => Err(Fault::DeployFailed
+                            .error(format!("v{version} has exited, and its restart policy is `no`"))
+                            .hint(format!("`slipway log --app {}` shows its output", member.app.name))),
                         None if member.jobs() == 0 => Ok(format!("v{version} is deployed, with no jobs")),
                         None => Ok(format!("v{version} is up")),
                     }
@@ -320,7 +323,10 @@ impl Run<'_, '_> {
                 self.up.errors.insert(service.clone(), not_deployed(member, spec, &deployment, release.version));
             }
         }
-        let is_new = |service: &str| cluster.members.get(service).is_some_and(|member| member.process().is_none());
+        let is_new = |service: &str| {
+            cluster.members.get(service).is_some_and(|member| member.process().is_none())
+                && self.project.services.get(service).is_none_or(|spec| !spec.never_restarts)
+        };
         let has_others = self.up.overlapped.iter().any(|other| !self.up.errors.contains_key(other));
         for service in failed.iter().filter(|service| has_others && is_new(service)) {
             if self.up.overlapped.contains(*service) && self.up.retried.insert((*service).to_owned()) {

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use host_types::cell::{FormationSpec, OneOff, OneOffState, Overlap, Task};
+use host_types::container::{Container, Restart};
 use host_types::host::{Capacity, EndCause, HostState, HostTimeouts, StopOrder};
 use host_types::job::{DownReason, JobSpec, JobState, Lifecycle, NetworkMode, ServiceSpec, Stdio, VolumeMount};
 use host_types::{HostId, JobId};
@@ -242,6 +243,10 @@ impl Story {
             let Some((process_type, count)) = word.split_once(':').filter(|_| !word.contains('=')) else { continue };
             let mut spec = spec(app, Some(release), process_type, lifecycle);
             refine(&mut spec, flag);
+            spec.container = flag("restart").map(|policy| Container {
+                restart: if policy == "no" { Restart::No } else { Restart::OnFailure },
+                ..Container::default()
+            });
             let mut want = want(count.parse().unwrap(), spec);
             want.template.omni = words.contains(&"omni");
             if let Some((name, value)) = flag("tag").and_then(|tag| tag.split_once(':')) {
