@@ -7,6 +7,7 @@
 //! ```
 //! A caller creates one [`Builder`], and a [`Context`] for each client. It takes the app's [`BuildLock`], and passes a
 //! [`Source`] to [`run`]. Progress goes to an [`Output`]. The pipeline does not know how the source arrived or is stored.
+//! The source of a project's own app is a Compose project instead, whose services each have a build.
 //!
 //! Invariants: an app has one build at a time; a build job's reply is untrusted; a build can be cancelled
 //! at any step, and leaves the current release running.
@@ -32,10 +33,13 @@ mod lock;
 mod manifest;
 mod output;
 mod pipeline;
+mod previews;
+mod project;
 mod pull;
 mod release;
 mod run;
 mod running;
+mod service;
 mod source;
 pub mod spool;
 mod stack;
@@ -50,6 +54,7 @@ pub use forge_job::ForgeJobs;
 pub use limits::CONTROLLER_TIMEOUT;
 pub use lock::BuildLock;
 pub use output::{Output, Sink};
+pub use previews::await_data;
 pub use pull::{resolve_image, serve_pull};
 pub use run::{Goal, Input, run, stop_orphaned_jobs};
-pub use source::{BuildOption, BuildState, Outcome, Revision, Source};
+pub use source::{BuildOption, BuildState, Outcome, Revision, ServiceBuild, Source};

@@ -82,17 +82,23 @@ impl Pipeline<'_> {
         let seed = preview.map(|settings| &settings.seed).filter(|seed| !seed.is_empty());
         let once = seed.map(|line| ("the seed command", line)).or(declared.map(|line| ("postdeploy", line)));
         let once = once.filter(|_| self.is_new());
-        let failure = once.and_then(|(name, line)| self.run_script(name, line, release, is_image).err());
+        let failure = once.and_then(|(name, line)| self.run_script(context, (name, line), release, is_image).err());
         if let Some(line) = &scripts.dokku.postdeploy {
             // The warning is enough, since the next deployment runs it again.
-            let _ = self.run_script("postdeploy", line, release, is_image);
+            let _ = self.run_script(context, ("postdeploy", line), release, is_image);
         }
         failure
     }
 
     /// Runs a command in the new release, and warns if it fails.
-    fn run_script(&mut self, name: &str, line: &str, release: &Release, is_image: bool) -> Result<(), String> {
-        let Pipeline { context, output, .. } = *self;
+    pub(crate) fn run_script(
+        &mut self,
+        context: &Context<'_>,
+        (name, line): (&str, &str),
+        release: &Release,
+        is_image: bool,
+    ) -> Result<(), String> {
+        let output = self.output;
         self.enter("postdeploy");
         output.step(&format!("Running {name}"));
         let args = if is_image { image_settings::words(line) } else { vec![line.to_owned()] };

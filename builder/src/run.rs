@@ -7,10 +7,11 @@ use std::time::Duration;
 use api::controller::{self as endpoints, Build, BuildResult, BuildStatus, BuiltTree};
 use api::phases::{Phases, summary};
 use os::clock;
-use types::app::Release;
+use types::app::{Map, Release};
+use types::compose::home_of;
 use types::manifest::{self, Manifest};
 use types::stack::{Distribution, NO_PROCFILE};
-use types::{ApiError, ArtifactId, Code, Fault};
+use types::{ApiError, Code, Fault};
 
 use crate::cancel;
 use crate::compile::JOB_ARGS;
@@ -33,7 +34,7 @@ use crate::stack::Stack;
 pub enum Goal {
     /// Release and deploy the result, with these changes.
     Deploy(Box<Changes>),
-    /// Only build the Dockerfile, with the config variables of this release of the app.
+    /// Only build the code of a service, with the config variables of this release of the app.
     Image(String),
 }
 
@@ -104,25 +105,32 @@ impl Pipeline<'_> {
             ..Build::default()
         };
         context.builder.running.add(&build.id, output.log.clone(), context.cancel.clone());
-        let mut artifact = None;
-        let outcome = match goal {
-            Goal::Deploy(changes) => self.deploy(&mut build, changes).map(Some),
-            Goal::Image(release) => self.image_only(&mut build, release).map(|id| artifact = id).and(Ok(None)),
-        };
-        let outcome = outcome.map_err(|error| self.explain(error, &mut build));
+        let (mut code, mut is_project) = ((None, None), false);
+        let outcome = self.record(&build).and_then(|_| match goal {
+            Goal::Deploy(changes) if self.is_project()? => {
+                is_project = true;
+                let lines = self.deploy_project(&mut build, changes)?;
+                self.save(Outcome::Deployed);
+                Ok(Some(("deployed".to_owned(), lines)))
+            }
+            Goal::Deploy(changes) => {
+                let release = self.deploy(&mut build, changes)?;
+                Ok(Some((format!("v{} released", release.version), self.closing_lines(&release))))
+            }
+            Goal::Image(release) => self.build_service(&mut build, release).map(|built| code = built).and(Ok(None)),
+        });
+        let outcome = outcome.map_err(|error| self.explain(error, &mut build, is_project));
         if !matches!(outcome, Ok(Some(_))) {
             self.save(Outcome::NotDeployed);
         }
-        let closing = |release: &Release| (release.version, self.closing_lines(release));
-        let ending = outcome.as_ref().map(|release| release.as_ref().map(closing));
         let (phases, total) = self.phases.clone().end(clock::now());
-        match ending {
+        match &outcome {
             Ok(None) => {}
-            Ok(Some((version, lines))) => {
+            Ok(Some((result, lines))) => {
                 output.step("Time per step");
                 output.detail(&summary(&phases, total).join("\n"));
                 let total = seconds(Duration::from_millis(total));
-                output.headline(&format!("{} v{version} released in {total}", context.app.name));
+                output.headline(&format!("{} {result} in {total}", context.app.name));
                 output.detail(&lines.join("\n"));
             }
             Err(error) => output.failure(error),
@@ -133,7 +141,7 @@ impl Pipeline<'_> {
             log::warn!(app:% = context.app.name, error:% = error; "build not recorded");
         }
         context.builder.running.remove(&build.id);
-        BuildResult { build, error: outcome.err(), artifact }
+        BuildResult { build, error: outcome.err(), artifact: code.0, release: code.1 }
     }
 
     fn save(&mut self, outcome: Outcome) {
@@ -149,33 +157,48 @@ impl Pipeline<'_> {
         Ok(builder.controller.call(&endpoints::BUILD_SET, &[app.id.as_str(), &build.id], build)?)
     }
 
-    fn release_of_app(&self, id: &str) -> Result<Release, ApiError> {
+    pub(crate) fn release_of_app(&self, id: &str) -> Result<Release, ApiError> {
         let found = self.context.builder.controller.call(&endpoints::RELEASE, &[id], &());
         let found = found.ok().filter(|found| found.app_id == self.context.app.id);
         found.ok_or_else(|| ApiError::not_found("release", id))
     }
 
-    fn image_only(&mut self, build: &mut Build, release: &str) -> Result<Option<ArtifactId>, ApiError> {
-        self.record(build)?;
-        let env = self.release_of_app(release)?.env;
-        self.secrets.add("", &env);
-        let product = self.build_image(&env, Purpose::ImageOnly)?;
-        build.status = BuildStatus::Deployed;
-        Ok(product.artifacts.into_iter().next())
+    /// The app's `app.json`; `None` if it is invalid. The build job reports that, and an invalid directory.
+    pub(crate) fn read_manifest(&self, env: &Map) -> Result<Option<Manifest>, ApiError> {
+        let file = self.source.file(&(types::stack::app_dir(env).unwrap_or_default() + manifest::FILE))?;
+        Ok(file.map_or_else(|| Some(Manifest::default()), |bytes| self.parse_manifest(&bytes)))
+    }
+
+    /// Builds a slug or an image.
+    pub(crate) fn produce(
+        &mut self,
+        build: &str,
+        env: &Map,
+        manifest: Option<&Manifest>,
+        generation: u64,
+    ) -> Result<Product, ApiError> {
+        match self.method(env, manifest)? {
+            Method::Buildpacks => self.compile(build, env, generation),
+            Method::Dockerfile => {
+                if manifest.is_none() {
+                    self.output.warn("app.json is not used, because it is not valid");
+                }
+                self.build_image(env, Purpose::Release)
+            }
+        }
     }
 
     fn deploy(&mut self, build: &mut Build, changes: &Changes) -> Result<Release, ApiError> {
         let Pipeline { context, output, .. } = *self;
-        self.record(build)?;
+        self.await_data()?;
         let from = changes.from.as_deref().map(|id| self.release_of_app(id)).transpose()?;
-        let base = &Base::new(self.current.as_ref(), from, &changes.variables);
+        let variables = self.references()?.into_iter().chain(changes.variables.clone()).collect();
+        let base = &Base::new(self.current.as_ref(), from, &variables);
         let env = &mut base.env(self.current.as_ref());
         let cancel = if changes.is_detached { "" } else { "Ctrl-C cancels it, and " };
         output
             .step(&format!("Build {:.8} of {:.7}; {cancel}the current release keeps running", build.id, build.commit));
-        // The build job reports an invalid directory or manifest.
-        let manifest = self.source.file(&(types::stack::app_dir(env).unwrap_or_default() + manifest::FILE))?;
-        let manifest = manifest.map_or_else(|| Some(Manifest::default()), |bytes| self.parse_manifest(&bytes));
+        let manifest = self.read_manifest(env)?;
         let generation = context.builder.controller.call(&endpoints::STACK, &[], &())?.generation;
         let addons = manifest.as_ref().filter(|_| self.is_new()).map_or(&[][..], |manifest| &manifest.addons);
         let mut defaults =
@@ -196,15 +219,7 @@ impl Pipeline<'_> {
                 ));
                 Product::of(current, &self.state.pins)
             }
-            None => match self.method(env, manifest.as_ref())? {
-                Method::Buildpacks => self.compile(&build.id, env, generation)?,
-                Method::Dockerfile => {
-                    if manifest.is_none() {
-                        output.warn("app.json is not used, because it is not valid");
-                    }
-                    self.build_image(env, Purpose::Release)?
-                }
-            },
+            None => self.produce(&build.id, env, manifest.as_ref(), generation)?,
         };
         product.default_env.extend(defaults);
         let checks = manifest.as_ref().map(|manifest| &manifest.healthchecks);
@@ -246,13 +261,20 @@ impl Pipeline<'_> {
     }
 
     /// Notes a failure in the build record, and adds the app's resulting state to the error.
-    fn explain(&self, mut error: ApiError, build: &mut Build) -> ApiError {
+    fn explain(&self, mut error: ApiError, build: &mut Build, is_project: bool) -> ApiError {
+        let app = &self.context.app;
         build.status = BuildStatus::Failed;
         if self.context.cancel.is_cancelled() {
             build.status = BuildStatus::Cancelled;
             error = cancel::error();
         }
-        let state = failure::app_state(&error, &self.context.release());
+        let state = match is_project {
+            true => format!(
+                "`slipway compose ps --project-name {}` shows what runs",
+                home_of(app).map_or(app.name.as_str(), String::as_str)
+            ),
+            false => failure::app_state(&error, &self.context.release()),
+        };
         let cause = self.secrets.mask(&error.message);
         let cause = cause.lines().next().unwrap_or_default();
         build.error = Some(format!("{}; {state}", os::text::printable(cause, ERROR_CHARS_MAX)));

@@ -1,11 +1,16 @@
 //! The interface between the pipeline and the origin of the source code.
 
+use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::Read;
 
-use api::controller::{BuildCache, BuiltTree, CachedStep};
-use types::ApiError;
+use api::controller::{BuildCache, BuildResult, BuiltTree, CachedStep};
+use rpc::Client;
 use types::app::Map;
 use types::stack::Layer;
+use types::{ApiError, AppName};
+
+use crate::output::Output;
 
 /// The files to build, and storage for the state that one build leaves for the next.
 pub trait Source {
@@ -29,6 +34,28 @@ pub trait Source {
     /// # Errors
     /// An error is shown as a warning, and does not fail the build.
     fn save(&mut self, state: &BuildState, outcome: Outcome) -> Result<(), ApiError>;
+
+    /// Builds some of the files in another app, for the same client.
+    ///
+    /// # Errors
+    /// If the build does not start.
+    fn build_service(&self, build: ServiceBuild<'_>, output: &Output<'_>) -> Result<BuildResult, ApiError>;
+}
+
+/// The build of one service of a project.
+pub struct ServiceBuild<'a> {
+    /// Its app.
+    pub app: AppName,
+    /// The controller, with the permissions that the project is deployed with.
+    pub controller: Client,
+    /// A tar of its files.
+    pub archive: File,
+    /// A one-line description.
+    pub subject: &'a str,
+    /// The release with its settings.
+    pub release: &'a str,
+    /// The user's options.
+    pub options: BTreeSet<BuildOption>,
 }
 
 /// Identifies one version of the source.

@@ -333,7 +333,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Repo(args) => repo::repo(context, args),
         Command::Promote(args) => promote::promote(context, &args),
         Command::Stack(args) => stack::stack(context, &args),
-        Command::Compose(args) => compose::compose(context, args),
+        Command::Compose(args) => return compose::compose(context, args).map(Into::into),
         Command::Deploy(args) => deploy::deploy(context, &args),
         Command::Image(args) => images::image(context, args),
         Command::Registry(args) => images::registry::registry(context, args),

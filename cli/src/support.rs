@@ -1,7 +1,6 @@
 //! Code that the commands share.
 
 pub mod context;
-pub(crate) mod dockerignore;
 pub mod failure;
 pub(crate) mod flags;
 pub(crate) mod follow;

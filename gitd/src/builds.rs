@@ -14,7 +14,6 @@ use builder::{BuildOption, Changes, Goal, Output, spool};
 use os::clock;
 use rpc_server::serve::{Call, Exchange};
 use stdx::IntoTree as _;
-use types::app::Release;
 use types::git_url::GitUrl;
 use types::units::format_size;
 use types::{ApiError, AppName, Fault};
@@ -56,29 +55,11 @@ pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'
         queue,
         || {
             let lock = lock.map_or_else(|| session.lock(output), Ok)?;
-            let (commit, current) = import(session, archive, &subject)?;
+            let (commit, current) = Commit::import(session, archive, &subject)?;
             output.step(&format!("Received {}", format_size(bytes)));
             Started { session, output, lock, options, goal, current, phases }.run(commit, None)
         },
     )
-}
-
-/// Stores an archive as a commit of the app's repository. Returns it with the app's current release.
-fn import<'a>(
-    session: &'a Session<'a>,
-    archive: File,
-    subject: &str,
-) -> Result<(Commit<'a>, Option<Release>), ApiError> {
-    let (record, current) = session.repository()?;
-    let mut workspace = Workspace::open(session, record)?;
-    let (pack, id) = workspace.import(archive, subject)?;
-    let tree = workspace.tree(&id)?;
-    let refs = refs::with_branch(&workspace.record.refs, None, &id);
-    if let Some(pack) = pack {
-        workspace.keep(pack, &[], &id)?;
-    }
-    workspace.git.disable_conversions()?;
-    Ok((Commit { workspace, id, tree, refs }, current))
 }
 
 /// Serves [`api::receiver::BUILD`].
@@ -103,7 +84,8 @@ pub(crate) fn rebuild(receiver: &Receiver, call: &Call, exchange: &mut Exchange<
         if let Some(url) = &new.git_url {
             let (archive, fetched) = builder::fetch_repository(&session.context, output, &mut phases, &url.0)?;
             let subject = format!("{fetched:.7} of {}", GitUrl::parse(&url.0)?);
-            let (commit, current) = import(session, archive, &os::text::printable(&subject, SUBJECT_CHARS_MAX))?;
+            let (commit, current) =
+                Commit::import(session, archive, &os::text::printable(&subject, SUBJECT_CHARS_MAX))?;
             detach();
             return Started { session, output, lock, options, goal, current, phases }.run(commit, None);
         }

@@ -8,12 +8,12 @@ use api::controller::ConnectionRecord;
 use forge::Ending;
 use forge::messages::Target;
 use stdx::Instant;
-use types::{ApiError, AppName, Code};
+use types::{ApiError, Code};
 
 use crate::gate::lock;
 
 /// The result of a build, with the name and the URL of its app.
-pub(crate) type Finished = (Target, Ending, Option<(AppName, Option<String>)>);
+pub(crate) type Finished = (Target, Ending, Option<forge::Deployed>);
 
 /// The mailboxes of all workers, by app id.
 #[derive(Default)]

@@ -1,19 +1,15 @@
 //! Finds, creates and ends the previews of an app. The controller prepares their data.
 
-use std::time::Duration;
-
 use api::controller::{self as endpoints, NewPreview, PreviewBranch};
 use api::phases::Phases;
 use builder::Output;
 use os::clock;
+use types::ApiError;
 use types::app::App;
 use types::preview::PreviewPhase;
-use types::{ApiError, Fault};
 
 use crate::core::refs;
 use crate::session::Session;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(40);
 
 /// The branches that the app's previews run.
 pub(crate) fn branches(session: &Session<'_>) -> Result<Vec<PreviewBranch>, ApiError> {
@@ -35,7 +31,7 @@ pub(crate) fn open(
     phases: &mut Phases,
 ) -> Result<App, ApiError> {
     let context = &parent.context;
-    let mut app = context.user_controller.call(&endpoints::PREVIEW_CREATE, &[context.app.id.as_str()], new)?;
+    let app = context.user_controller.call(&endpoints::PREVIEW_CREATE, &[context.app.id.as_str()], new)?;
     let is_new = app.preview.as_ref().is_some_and(|preview| preview.phase == PreviewPhase::Preparing);
     if let Some(preview) = app.preview.as_ref().filter(|_| is_new) {
         let data = match (&preview.settings.source, preview.settings.scrub.as_str()) {
@@ -46,25 +42,7 @@ pub(crate) fn open(
         output.step(&format!("Creating the preview {}, with {data}", app.name));
         phases.enter(clock::now(), "Preparing the preview");
     }
-    // The controller ends a preparation that takes too long.
-    while let Some(preview) = app.preview.as_deref() {
-        let mut notes = preview.notes.iter().filter(|_| is_new);
-        match preview.phase {
-            PreviewPhase::Preparing => context.cancel.check()?,
-            PreviewPhase::Ready => {
-                notes.for_each(|note| output.detail(note));
-                break;
-            }
-            PreviewPhase::Failed => {
-                let cause = notes.next_back().map_or("its data could not be prepared", String::as_str);
-                let error = Fault::DeployFailed.error(format!("the preview {} was not created: {cause}", app.name));
-                return Err(error.hint("correct the cause, and push again"));
-            }
-        }
-        clock::pause(POLL_INTERVAL);
-        app = context.builder.controller.call(&endpoints::APP, &[app.id.as_str()], &())?;
-    }
-    Ok(app)
+    builder::await_data(context, app, output)
 }
 
 /// Ends the preview of a pushed branch.

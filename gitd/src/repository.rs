@@ -35,7 +35,7 @@ const STRICT: &str = "--strict=badTimezone=ignore,missingSpaceBeforeDate=ignore,
 const EMPTY_PACK_BYTES: u64 = 32;
 
 pub(crate) struct Workspace<'a> {
-    session: &'a Session<'a>,
+    pub(crate) session: &'a Session<'a>,
     pub(crate) git: Git,
     pub(crate) record: Repository,
     /// Whether the running commit's history was dropped. The record may then be saved only once the new commit is deployed.

@@ -1,17 +1,19 @@
 //! A commit of an app's repository as the source of a build.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
 
 use api::controller::{BuildResult, Repository};
 use api::phases::Phases;
-use builder::{BuildLock, BuildOption, BuildState, Goal, Input, Outcome, Output, Revision, Source};
+use builder::{BuildLock, BuildOption, BuildState, Goal, Input, Outcome, Output, Revision, ServiceBuild, Source};
 use types::ApiError;
 use types::app::{Map, Release};
 
 use crate::core::refs::{self, Update};
 use crate::core::source::Tree;
+use crate::limits::SUBJECT_CHARS_MAX;
 use crate::repository::Workspace;
 use crate::session::Session;
 
@@ -34,6 +36,24 @@ impl<'a> Commit<'a> {
         let tree = workspace.tree(id)?;
         workspace.keep(pack, updates, id)?;
         Ok(Commit { workspace, id: id.to_owned(), tree, refs })
+    }
+
+    /// Stores an archive as a commit of the app's repository. Returns it with the app's current release.
+    pub(crate) fn import(
+        session: &'a Session<'a>,
+        archive: File,
+        subject: &str,
+    ) -> Result<(Commit<'a>, Option<Release>), ApiError> {
+        let (record, current) = session.repository()?;
+        let mut workspace = Workspace::open(session, record)?;
+        let (pack, id) = workspace.import(archive, subject)?;
+        let tree = workspace.tree(&id)?;
+        let refs = refs::with_branch(&workspace.record.refs, None, &id);
+        if let Some(pack) = pack {
+            workspace.keep(pack, &[], &id)?;
+        }
+        workspace.git.disable_conversions()?;
+        Ok((Commit { workspace, id, tree, refs }, current))
     }
 
     pub(crate) fn revision(&self, branch: Option<&str>) -> Result<Revision, ApiError> {
@@ -81,6 +101,15 @@ impl Source for Commit<'_> {
             Outcome::NotDeployed => {}
         }
         self.workspace.save()
+    }
+
+    fn build_service(&self, build: ServiceBuild<'_>, output: &Output<'_>) -> Result<BuildResult, ApiError> {
+        let ServiceBuild { app, controller, archive, subject, release, options } = build;
+        let session = &self.workspace.session.switch_to(app, controller)?;
+        let (lock, phases) = (session.lock(output)?, Phases::begin(os::clock::now(), "Receiving"));
+        let (commit, current) = Commit::import(session, archive, &os::text::printable(subject, SUBJECT_CHARS_MAX))?;
+        Started { session, output, lock, options, goal: Goal::Image(release.to_owned()), current, phases }
+            .run(commit, None)
     }
 }
 

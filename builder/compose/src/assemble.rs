@@ -57,6 +57,7 @@ impl<'a, 'b> Assembler<'a, 'b> {
             return Err(Field::new(&root, "").wrong_type("a mapping with the key `services`"));
         }
         let resets = Resets::take(&mut root);
+        self.reader.declare(&root);
         self.reader.interpolate(&mut root, "")?;
         let scope = Rc::clone(&root.origin.scope);
         for (name, service) in root.get_mut("services").and_then(Node::entries_mut).into_iter().flatten() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use image::{Reference, signal};
 use stdx::IntoTree as _;
 use types::app::{ImageHealthcheck, Stopping};
-use types::compose::{ComposeDependency, ComposePort, ComposeService, ComposeVolume};
+use types::compose::{Builder, ComposeDependency, ComposePort, ComposeService, ComposeVolume, ServiceSettings};
 use types::job::Resources;
 
 use crate::error::Finding;
@@ -17,7 +17,7 @@ const TMPFS_BYTES: u64 = 1 << 30;
 
 /// The findings of a project and of the conversion of its services.
 #[derive(Debug)]
-pub struct Findings {
+pub(crate) struct Findings {
     /// The keys that cannot be honoured.
     pub refusals: Vec<Finding>,
     /// The keys that have no effect, or another one than with Docker.
@@ -26,14 +26,12 @@ pub struct Findings {
 
 impl Findings {
     /// Starts with those of loading the project.
-    #[must_use]
-    pub fn of(project: &Project) -> Findings {
+    pub(crate) fn of(project: &Project) -> Findings {
         Findings { refusals: project.refusals.clone(), notes: project.notes.clone() }
     }
 
     /// In the order of the files, and without repetitions.
-    #[must_use]
-    pub fn sorted(mut self) -> Findings {
+    pub(crate) fn sorted(mut self) -> Findings {
         for list in [&mut self.refusals, &mut self.notes] {
             list.sort();
             list.dedup_by(is_repeated);
@@ -43,10 +41,11 @@ impl Findings {
 }
 
 /// Converts one service, and adds to the findings of all.
-#[derive(Debug)]
-pub struct Converter<'a> {
+pub(crate) struct Converter<'a> {
     /// The project.
     pub project: &'a Project,
+    /// Its files.
+    pub source: &'a dyn crate::Source,
     /// The name of the service.
     pub name: &'a str,
     /// The service.
@@ -78,22 +77,23 @@ impl Converter<'_> {
     }
 
     /// Record a note about `key`.
-    pub fn note(&mut self, key: &str, message: &str) {
+    pub(crate) fn note(&mut self, key: &str, message: &str) {
         self.findings.notes.push(self.finding(key, message));
     }
 
     /// Record an error as a refusal of `key`.
-    pub fn check<T>(&mut self, key: &str, outcome: Result<T, impl ToString>) -> Option<T> {
+    pub(crate) fn check<T>(&mut self, key: &str, outcome: Result<T, impl ToString>) -> Option<T> {
         outcome.map_err(|error| self.findings.refusals.push(self.finding(key, &error.to_string()))).ok()
     }
 
     /// The settings of the service, without its mounts and its build.
-    pub fn settings(&mut self) -> ComposeService {
+    pub(crate) fn settings(&mut self) -> ComposeService {
         let service = self.service;
-        if let Some(image) = service.image.as_deref().filter(|_| service.build.is_none()) {
+        if let Some(image) = service.image.as_deref().filter(|_| service.is_pulled()) {
             self.check("image", Reference::parse(image));
         }
         self.note_differences();
+        self.check_settings();
         let stop_signal = service
             .stop_signal
             .as_deref()
@@ -152,7 +152,62 @@ impl Converter<'_> {
                 .map(|bytes| ("/dev/shm".to_owned(), bytes))
                 .into_iter()
                 .into_map(),
+            settings: service.settings.clone(),
             ..ComposeService::default()
+        }
+    }
+
+    /// Refuse the keys that have no effect on this kind of service.
+    fn check_settings(&mut self) {
+        let (service, own) = (self.service, &self.service.settings);
+        let is_built = matches!(own.builder, Some(Builder::Buildpacks | Builder::Dockerfile));
+        let (is_native, is_slug) = (own.builder.is_some(), own.builder == Some(Builder::Buildpacks));
+        let needs_builder = "needs a `builder`, which makes the service an ordinary app";
+        let needs_buildpacks = "needs `builder: buildpacks`";
+        let of_container = "is only for a service without a `builder`";
+        let has_tmpfs = service.shm_size.is_some()
+            || service.volumes.iter().any(|mount| matches!(mount.kind, MountKind::Tmpfs { .. }));
+        let is_only_managed = *own
+            == ServiceSettings { app: own.app.clone(), managed: own.managed.clone(), ..ServiceSettings::default() };
+        let refusals = [
+            (
+                "x-slipway.builder",
+                is_built && service.build.is_none(),
+                "needs the key `build` with the directory of the code",
+            ),
+            (
+                "x-slipway.builder",
+                own.builder == Some(Builder::Image) && (service.image.is_none() || service.build.is_some()),
+                "needs `image`, and no `build`",
+            ),
+            ("x-slipway.processes", !is_native && !own.processes.is_empty(), needs_builder),
+            ("x-slipway.datastores", !is_native && !own.datastores.is_empty(), needs_builder),
+            ("x-slipway.directory", !is_slug && own.directory.is_some(), needs_buildpacks),
+            ("x-slipway.build_command", !is_slug && own.build_command.is_some(), needs_buildpacks),
+            ("x-slipway.start_command", !is_slug && own.start_command.is_some(), needs_buildpacks),
+            ("x-slipway.paths", !own.paths.is_empty() && !service.is_built(), "needs a `build`"),
+            (
+                "x-slipway.managed",
+                own.managed.is_some() && !is_only_managed,
+                "excludes all other keys of x-slipway but `app`",
+            ),
+            (
+                "x-slipway.managed.service",
+                own.managed.as_ref().is_some_and(|one| one.service.is_some()),
+                "is only for `datastores`",
+            ),
+            ("user", is_native && service.user.is_some(), of_container),
+            ("working_dir", is_native && service.working_dir.is_some(), of_container),
+            ("hostname", is_native && service.hostname.is_some(), of_container),
+            ("tmpfs", is_native && has_tmpfs, of_container),
+            (
+                "restart",
+                is_native && matches!(service.restart, Some(Restart::No | Restart::OnFailure)),
+                "must be always for an ordinary app",
+            ),
+        ];
+        for (key, _, text) in refusals.into_iter().filter(|(_, applies, _)| *applies) {
+            self.check(key, Err::<(), _>(text));
         }
     }
 
@@ -169,7 +224,7 @@ impl Converter<'_> {
         }
         let is_needed = self.project.services.values().any(|other| other.depends_on.contains_key(self.name));
         let serves = !service.ports.is_empty() || !service.expose.is_empty() || service.healthcheck.is_some();
-        let may_be_task = !is_needed && !serves && !service.depends_on.is_empty();
+        let may_be_task = service.settings.builder.is_none() && !is_needed && !serves && !service.depends_on.is_empty();
         if may_be_task && service.restart.is_none() {
             self.note(
                 "restart",
@@ -230,7 +285,7 @@ impl Converter<'_> {
     }
 
     /// Adds a volume or a tmpfs to `spec`. For a bind mount, it returns the source instead.
-    pub fn mount<'m>(&mut self, key: &str, mount: &'m Mount, spec: &mut ComposeService) -> Option<&'m Path> {
+    pub(crate) fn mount<'m>(&mut self, key: &str, mount: &'m Mount, spec: &mut ComposeService) -> Option<&'m Path> {
         match &mount.kind {
             MountKind::Volume { source, nocopy, subpath } => {
                 let volume = source.as_ref().and_then(|key| self.project.volumes.get(key));
@@ -238,6 +293,7 @@ impl Converter<'_> {
                     source: source.clone(),
                     name: volume.map(|volume| volume.name.clone()),
                     subpath: subpath.clone(),
+                    standby: volume.and_then(|volume| volume.standby),
                     has_files: volume.is_some_and(|volume| volume.from.is_some()),
                     ..mounted(mount)
                 });

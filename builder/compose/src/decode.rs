@@ -7,7 +7,7 @@ use stdx::IntoTree as _;
 use crate::limits::SERVICES_MAX;
 use crate::node::{Field, Scope};
 use crate::reader::Reader;
-use crate::{Error, FileObject, Location, MountKind, Network, Project, Volume, keys};
+use crate::{Error, FileObject, Location, MountKind, Network, Project, Volume, VolumeSettings, extension, keys};
 
 mod environment;
 mod mounts;
@@ -34,6 +34,7 @@ pub(crate) fn project(
     project: &mut Project,
 ) -> Result<(), Error> {
     keys::report(reader, root, keys::ROOT);
+    project.settings = extension::read(root)?;
     let (enabled, disabled): (Vec<_>, Vec<_>) = root.entries_of("services").into_iter().partition(|(_, service)| {
         let own = service.items_of("profiles");
         own.is_empty() || profiles.iter().any(|profile| profile == "*" || own.iter().any(|own| own.text() == profile))
@@ -114,7 +115,10 @@ impl<'a> Decoder<'a, '_> {
                 let hint = "To bring them, name a directory or a tar archive: `x-slipway: {from: PATH}`.";
                 self.reader.notes.push(field.finding(text).with_hint(hint));
             }
-            project.volumes.insert(key.clone(), Volume { name, external, from });
+            project.volumes.insert(
+                key.clone(),
+                Volume { name, external, from, standby: extension::read::<VolumeSettings>(&field)?.standby },
+            );
         }
         let secrets = services()
             .flat_map(|service| service.build.iter().flat_map(|build| &build.secrets).chain(&service.secrets));
@@ -185,10 +189,10 @@ fn last_of_each<T, K: Ord>(items: Vec<T>, identity: impl Fn(&T) -> K) -> Vec<T> 
     kept
 }
 
-/// Records the places of the keys of mappings, except those inside lists and extensions.
+/// Records the places of the keys of mappings, except those inside lists and the extensions of others.
 fn record_locations(field: &Field, locations: &mut BTreeMap<String, Location>) {
     for (name, entry) in field.entries() {
-        if field.key == "services" || !name.starts_with("x-") {
+        if field.key == "services" || name == "x-slipway" || !name.starts_with("x-") {
             record_locations(&entry, locations);
             locations.insert(entry.key, entry.node.location());
         }

@@ -8,7 +8,8 @@
 //! 4. `keys` checks the result against the table of all keys, and reports those that are refused or have no effect.
 //! 5. `decode` converts the enabled services to the model, and checks their references.
 //!
-//! A [`Converter`] turns a service into the controller's request. [`parse_yaml`] offers the second step for other files.
+//! `extension` reads the keys `x-slipway`, whose [`schema`] is published. [`client`] turns a project into the controller's request, and
+//! deploys it. [`export`] writes apps as a file. [`parse_yaml`] offers the second step for other files.
 //!
 //! Invariant: no key is skipped silently. It is in the model, in [`Project::notes`] or in [`Project::refusals`], or it is an error.
 //! Invariant: all files, aliases and variables of a project share one size limit.
@@ -17,10 +18,14 @@
 #![warn(missing_docs)]
 
 mod assemble;
+pub mod client;
 mod convert;
 mod decode;
+pub mod dockerignore;
 mod dotenv;
 mod error;
+pub mod export;
+mod extension;
 mod interpolate;
 mod keys;
 mod limits;
@@ -35,9 +40,9 @@ mod units;
 
 mod yaml;
 
-pub use convert::{Converter, Findings};
 pub use error::{Error, Finding, Location};
-pub use load::{Options, load};
+pub use extension::schema;
+pub use load::{Options, PRODUCTION, environment_name, load};
 pub use model::*;
-pub use source::{Disk, FileKind, Memory, Source};
+pub use source::{Disk, FileKind, FileNode, Memory, Source};
 pub use yaml::parse_yaml;

@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use types::compose::FILE_NAMES;
+
 use crate::assemble::Assembler;
 use crate::node::{Field, Node, Scope, Variables};
 use crate::reader::{Reader, clean, is_remote};
 use crate::{Error, Finding, Location, Project, Source, decode, keys};
-
-/// The names of a Compose file, in the order of preference.
-const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// The names of an override file, in the order of preference.
 const OVERRIDE_NAMES: [&str; 4] =
@@ -30,6 +29,30 @@ pub struct Options {
     pub env_files: Vec<PathBuf>,
     /// `--profile`. The default is `COMPOSE_PROFILES`.
     pub profiles: Vec<String>,
+    /// The environment. Its file, such as `compose.staging.yaml`, takes the place of the override file.
+    pub environment: Option<String>,
+    /// Whether `compose.preview.yaml` is read last, if there is one.
+    pub is_preview: bool,
+}
+
+/// The environment whose project has no suffix.
+pub const PRODUCTION: &str = "production";
+
+/// The name of a project in an environment.
+#[must_use]
+pub fn environment_name(project: &str, environment: &str) -> String {
+    let suffix = format!("-{environment}");
+    if environment == PRODUCTION || project.ends_with(&suffix) {
+        project.to_owned()
+    } else {
+        project.to_owned() + &suffix
+    }
+}
+
+/// The file beside `first` that has `word` before its extension.
+fn variant(reader: &Reader, first: &Path, word: &str) -> Result<PathBuf, PathBuf> {
+    let [yaml, yml] = ["yaml", "yml"].map(|extension| first.with_extension(format!("{word}.{extension}")));
+    [yaml.clone(), yml].into_iter().find(|path| reader.source.kind(path).is_some()).ok_or(yaml)
 }
 
 /// Reads a project. The caller must show its `notes`, and must not deploy it if it has `refusals`.
@@ -48,13 +71,27 @@ pub fn load(source: &dyn Source, options: &Options) -> Result<Project, Error> {
 }
 
 fn read_project(reader: &mut Reader, options: &Options) -> Result<Project, Error> {
-    let (files, scope) = locate(reader, options)?;
+    let (mut files, scope) = locate(reader, options)?;
+    let mut missing = None;
+    if let Some(environment) = &options.environment {
+        if environment.is_empty() || normal_name(environment) != *environment {
+            return Err(Finding::new(format!("{environment:?} is not a valid name of an environment")).into());
+        }
+        match variant(reader, &files[0], environment) {
+            Ok(file) => files.push(file),
+            Err(file) => missing = Some((environment, file)).filter(|_| environment != PRODUCTION),
+        }
+    }
+    files.extend(variant(reader, &files[0], "preview").ok().filter(|_| options.is_preview));
     let scope = Rc::new(scope);
     let mut documents = Vec::new();
     for file in &files {
         documents.extend(reader.documents(file, &scope.directory, &scope, None)?);
     }
-    let name = project_name(reader, options, &scope, &documents)?;
+    let base_name = project_name(reader, options, &scope, &documents)?;
+    let name =
+        options.environment.as_ref().map_or(base_name.clone(), |environment| environment_name(&base_name, environment));
+    documents.iter().for_each(|document| reader.declare(document));
     reader.name = Some(name.clone());
     let Some(root) = Assembler::new(reader).assemble(documents)? else {
         let location = Location { file: reader.display(&files[0]), line: 0 };
@@ -69,8 +106,16 @@ fn read_project(reader: &mut Reader, options: &Options) -> Result<Project, Error
         [] => split(reader.variable(&scope.variables, "COMPOSE_PROFILES"), ","),
         profiles => profiles.to_vec(),
     };
-    let mut project = Project { name, directory: scope.directory.clone(), files, ..Project::default() };
+    let environment = options.environment.clone();
+    let mut project =
+        Project { name, base_name, environment, directory: scope.directory.clone(), files, ..Project::default() };
     decode::project(reader, &root, &scope, &profiles, &mut project)?;
+    if let Some((environment, file)) = missing.filter(|(name, _)| !project.settings.environments.contains(name)) {
+        let finding = Finding::new(format!("the environment {environment} has no file {}", reader.display(&file)));
+        return Err(Error::Missing(Box::new(
+            finding.with_hint("Create it, or list the name under x-slipway.environments."),
+        )));
+    }
     Ok(project)
 }
 
@@ -123,6 +168,7 @@ fn locate(reader: &mut Reader, options: &Options) -> Result<(Vec<PathBuf>, Scope
     }
     if files.is_empty() {
         files = search(reader, &start)?;
+        files.truncate(if options.environment.is_some() { 1 } else { 2 });
     }
     let directory = chosen.unwrap_or_else(|| parent(&files[0]));
     if reads_default && directory != start {

@@ -1,6 +1,7 @@
 //! The rules by which a later file, or a service with `extends`, changes earlier values.
 //!
-//! Mappings are merged and lists appended. `decode` later keeps the last of the list items that describe the same thing.
+//! Mappings are merged and lists appended, except below `x-slipway`, where a list is replaced.
+//! `decode` later keeps the last of the list items that describe the same thing.
 
 use std::collections::BTreeMap;
 
@@ -52,13 +53,15 @@ impl Resets {
 
 /// Merges `later` into `earlier`. Both are at `path` in their documents.
 pub(crate) fn merge(earlier: &mut Node, later: Node, path: &[&str]) {
-    let is_replaced = matches!(
-        path,
-        ["services", _, "command" | "entrypoint"]
-            | ["services", _, "healthcheck", "test"]
-            | ["services", _, "environment" | "ulimits", _]
-            | ["services", _, "build", "args", _]
-    );
+    let is_replaced =
+        matches!(
+            path,
+            ["services", _, "command" | "entrypoint"]
+                | ["services", _, "healthcheck", "test"]
+                | ["services", _, "environment" | "ulimits", _]
+                | ["services", _, "build", "args", _]
+                | ["x-slipway", "variables", _]
+        ) || (path.contains(&"x-slipway") && path.last() != Some(&"copy") && matches!(later.value, Value::List(_)));
     match (&mut earlier.value, later.value) {
         (_, Value::Null) if !is_replaced => {}
         (Value::List(items), Value::List(more)) if !is_replaced => items.extend(more),

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde::{Serialize, Serializer};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize, Serializer};
 use stdx::IntoTree as _;
+use types::compose::{Builder, ProjectPreviews, ProjectVariable, ServiceSettings, VolumeStandby};
 
 use crate::{Finding, Location};
 
@@ -29,6 +31,15 @@ pub struct Project {
     /// The configs that those services use.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub configs: BTreeMap<String, FileObject>,
+    /// The key `x-slipway`.
+    #[serde(rename = "x-slipway", skip_serializing_if = "is_default")]
+    pub settings: ProjectSettings,
+    /// The name without that of its environment.
+    #[serde(skip)]
+    pub base_name: String,
+    /// The environment.
+    #[serde(skip)]
+    pub environment: Option<String>,
     /// The project directory.
     #[serde(skip)]
     pub directory: PathBuf,
@@ -53,6 +64,40 @@ pub struct Project {
     /// The place of each key, by a path such as `services.web.ports[0]`.
     #[serde(skip)]
     pub locations: BTreeMap<String, Location>,
+}
+
+/// The key `x-slipway` of a project.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ProjectSettings {
+    /// Variables whose values come from the cluster or from a command. They take precedence over those of `.env`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub variables: BTreeMap<String, ProjectVariable>,
+    /// The settings of previews, which turn them on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub previews: Option<ProjectPreviews>,
+    /// The environments, in the order in which code is promoted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub environments: Vec<String>,
+    /// The mounted directories that become volumes with their files.
+    #[serde(skip_serializing_if = "is_default")]
+    pub copy: Vec<String>,
+}
+
+/// The key `x-slipway` of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct VolumeSettings {
+    /// The directory or tar archive whose files it starts with.
+    #[serde(skip_serializing_if = "is_default")]
+    pub from: Option<String>,
+    /// Its copy on another host.
+    #[serde(skip_serializing_if = "is_default")]
+    pub standby: Option<VolumeStandby>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Project {
@@ -188,6 +233,23 @@ pub struct Service {
     /// The profiles that enable the service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub profiles: Vec<String>,
+    /// The key `x-slipway`.
+    #[serde(rename = "x-slipway", skip_serializing_if = "is_default")]
+    pub settings: ServiceSettings,
+}
+
+impl Service {
+    /// Whether the file has its code built.
+    #[must_use]
+    pub fn is_built(&self) -> bool {
+        self.build.is_some() && self.settings.builder != Some(Builder::None) && self.settings.managed.is_none()
+    }
+
+    /// Whether it runs its `image`, as opposed to code that is built or pushed.
+    #[must_use]
+    pub fn is_pulled(&self) -> bool {
+        self.build.is_none() && self.settings.builder != Some(Builder::None)
+    }
 }
 
 /// The build of a service's image.
@@ -458,6 +520,9 @@ pub struct Volume {
     /// The local directory or tar archive whose files it starts with.
     #[serde(skip)]
     pub from: Option<PathBuf>,
+    /// Its copy on another host.
+    #[serde(skip)]
+    pub standby: Option<VolumeStandby>,
 }
 
 fn duration<S: Serializer>(value: &Option<Duration>, serializer: S) -> Result<S::Ok, S::Error> {

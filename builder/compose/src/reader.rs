@@ -24,6 +24,8 @@ pub(crate) struct Reader<'a> {
     pub working_directory: PathBuf,
     /// The project's name, once it is known.
     pub name: Option<String>,
+    /// The variables of `x-slipway`, which the controller resolves.
+    pub declared: BTreeSet<String>,
     pub budget: Budget,
     pub notes: Vec<Finding>,
     pub refusals: Vec<Finding>,
@@ -40,6 +42,7 @@ impl<'a> Reader<'a> {
             source,
             working_directory: clean(working_directory),
             name: None,
+            declared: BTreeSet::new(),
             budget: Budget::default(),
             notes: Vec::new(),
             refusals: Vec::new(),
@@ -54,9 +57,18 @@ impl<'a> Reader<'a> {
         if name == "COMPOSE_PROJECT_NAME" && self.name.is_some() {
             return self.name.clone();
         }
+        if self.declared.contains(name) {
+            return Some(types::compose::reference(name));
+        }
         let value = self.source.variable(name).or_else(|| variables.get(name).cloned());
         // Shells on Windows do not export PWD.
         value.or_else(|| (name == "PWD").then(|| self.working_directory.display().to_string()))
+    }
+
+    /// Notes the variables that a document declares.
+    pub(crate) fn declare(&mut self, document: &Node) {
+        let names = Field::new(document, "").entries_of("x-slipway.variables").into_iter();
+        self.declared.extend(names.filter(|(_, entry)| entry.is_map()).map(|(name, _)| name.to_owned()));
     }
 
     /// Returns a path as messages show it.

@@ -1,6 +1,8 @@
 //! The files and variables that a project is read from.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -15,13 +17,55 @@ pub enum FileKind {
     Other,
 }
 
+/// A file as a directory lists it, without following a symbolic link.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FileNode {
+    /// A directory.
+    Directory,
+    /// A regular file.
+    File {
+        /// Its size in bytes.
+        size: u64,
+        /// Whether it can be executed.
+        is_executable: bool,
+    },
+    /// A symbolic link, with its target.
+    Link(PathBuf),
+    /// A socket, a pipe or a device.
+    Other,
+}
+
 /// Access to files and variables. All paths are absolute.
 pub trait Source {
+    /// Opens a file.
+    fn open(&self, path: &Path) -> io::Result<Box<dyn Read + '_>>;
+
+    /// Describes a file, after following symbolic links.
+    fn node(&self, path: &Path) -> io::Result<FileNode>;
+
+    /// Lists a directory.
+    fn list(&self, path: &Path) -> io::Result<Vec<(OsString, FileNode)>>;
+
     /// Reads a file, or only its first `bytes_max` bytes if it is longer.
-    fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>>;
+    fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.open(path)?.take(bytes_max).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
 
     /// Returns the kind of a file, or `None` if it does not exist.
-    fn kind(&self, path: &Path) -> Option<FileKind>;
+    fn kind(&self, path: &Path) -> Option<FileKind> {
+        Some(match self.node(path).ok()? {
+            FileNode::File { .. } => FileKind::File,
+            FileNode::Directory => FileKind::Directory,
+            FileNode::Link(_) | FileNode::Other => FileKind::Other,
+        })
+    }
+
+    /// Whether it has only committed files, so that `.gitignore` does not apply.
+    fn is_commit(&self) -> bool {
+        false
+    }
 
     /// Returns the value of an environment variable.
     fn variable(&self, name: &str) -> Option<String>;
@@ -36,19 +80,37 @@ pub trait Source {
 #[derive(Clone, Copy, Debug)]
 pub struct Disk;
 
+fn describe(metadata: &fs::Metadata) -> FileNode {
+    // Without modes every file is executable, as with Docker.
+    #[cfg(not(unix))]
+    let is_executable = true;
+    #[cfg(unix)]
+    let is_executable = std::os::unix::fs::PermissionsExt::mode(&metadata.permissions()) & 0o111 != 0;
+    match metadata {
+        _ if metadata.is_file() => FileNode::File { size: metadata.len(), is_executable },
+        _ if metadata.is_dir() => FileNode::Directory,
+        _ => FileNode::Other,
+    }
+}
+
 impl Source for Disk {
-    fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        std::fs::File::open(path)?.take(bytes_max).read_to_end(&mut bytes)?;
-        Ok(bytes)
+    fn open(&self, path: &Path) -> io::Result<Box<dyn Read + '_>> {
+        Ok(Box::new(fs::File::open(path)?))
     }
 
-    fn kind(&self, path: &Path) -> Option<FileKind> {
-        Some(match std::fs::metadata(path).ok()? {
-            metadata if metadata.is_file() => FileKind::File,
-            metadata if metadata.is_dir() => FileKind::Directory,
-            _ => FileKind::Other,
-        })
+    fn node(&self, path: &Path) -> io::Result<FileNode> {
+        Ok(describe(&fs::metadata(path)?))
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<(OsString, FileNode)>> {
+        let entry = |entry: io::Result<fs::DirEntry>| {
+            let entry = entry?;
+            let metadata = entry.metadata()?;
+            let node =
+                if metadata.is_symlink() { FileNode::Link(fs::read_link(entry.path())?) } else { describe(&metadata) };
+            Ok((entry.file_name(), node))
+        };
+        fs::read_dir(path)?.map(entry).collect()
     }
 
     fn variable(&self, name: &str) -> Option<String> {
@@ -56,7 +118,7 @@ impl Source for Disk {
     }
 
     fn real_path(&self, path: &Path) -> PathBuf {
-        std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
+        fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
     }
 }
 
@@ -70,16 +132,21 @@ pub struct Memory {
 }
 
 impl Source for Memory {
-    fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-        let bytes = self.files.get(path).ok_or(io::ErrorKind::NotFound)?;
-        Ok(bytes.iter().copied().take(usize::try_from(bytes_max).unwrap_or(usize::MAX)).collect())
+    fn open(&self, path: &Path) -> io::Result<Box<dyn Read + '_>> {
+        Ok(Box::new(self.files.get(path).ok_or(io::ErrorKind::NotFound)?.as_slice()))
     }
 
-    fn kind(&self, path: &Path) -> Option<FileKind> {
-        if self.files.contains_key(path) {
-            return Some(FileKind::File);
-        }
-        self.files.keys().any(|file| file.starts_with(path)).then_some(FileKind::Directory)
+    fn node(&self, path: &Path) -> io::Result<FileNode> {
+        let file = self.files.get(path).map(|bytes| FileNode::File { size: bytes.len() as u64, is_executable: false });
+        let directory = || self.files.keys().any(|file| file.starts_with(path)).then_some(FileNode::Directory);
+        Ok(file.or_else(directory).ok_or(io::ErrorKind::NotFound)?)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<(OsString, FileNode)>> {
+        self.node(path)?;
+        let names = self.files.keys().filter_map(|file| file.strip_prefix(path).ok()?.iter().next());
+        let names = std::collections::BTreeSet::from_iter(names).into_iter();
+        names.map(|name| Ok((name.to_owned(), self.node(&path.join(name))?))).collect()
     }
 
     fn variable(&self, name: &str) -> Option<String> {

@@ -24,6 +24,10 @@ pub struct Changes {
 }
 
 impl Changes {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.settings == Settings::default() && self.variables.is_empty() && self.from.is_none()
+    }
+
     /// Makes the commands in a hint upload the same files.
     pub(crate) fn adapt(&self, hint: &str) -> String {
         hint.replace("`slipway deploy . ", &format!("`slipway deploy {} ", self.arguments.as_deref().unwrap_or(".")))

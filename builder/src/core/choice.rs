@@ -1,4 +1,4 @@
-//! Chooses between the buildpacks and a Dockerfile.
+//! Chooses between the buildpacks, a Dockerfile and a Compose project.
 
 use types::ApiError;
 use types::app::Map;
@@ -27,6 +27,28 @@ pub(crate) struct Facts<'a> {
     pub(crate) before: Option<Method>,
 }
 
+/// Whether the first commit of an app is a project. `compose` is the text of its Compose file.
+///
+/// A Compose file beside an app's own files is mostly for development, so it then needs `x-slipway`.
+pub(crate) fn is_project(env: &Map, names: &[String], compose: Option<&str>) -> bool {
+    let setting = |name: &str| env.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
+    if let Some(builder) = setting(BUILDER) {
+        return builder.eq_ignore_ascii_case("compose");
+    }
+    let mut marks = BUILDPACK_FILES.split_whitespace().chain(DOCKERFILE_NAMES).chain([
+        "Procfile",
+        "heroku.yml",
+        ".buildpacks",
+        "public",
+    ]);
+    let is_app = marks.any(|mark| names.iter().any(|name| name == mark));
+    let is_configured =
+        [DOCKERFILE, BUILD_CONTEXT, BUILD_COMMAND, "BUILDPACK_URL"].into_iter().any(|name| setting(name).is_some());
+    let is_extended =
+        |text: &str| text.lines().any(|line| line.split('#').next().is_some_and(|code| code.contains("x-slipway")));
+    compose.is_some_and(|text| !is_configured && (!is_app || is_extended(text)))
+}
+
 /// The method, and a line about the one that is passed over.
 pub(crate) fn choose(facts: &Facts<'_>) -> Result<(Method, Option<String>), ApiError> {
     let setting = |name: &str| facts.env.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
@@ -41,6 +63,12 @@ pub(crate) fn choose(facts: &Facts<'_>) -> Result<(Method, Option<String>), ApiE
     let (method, reason) = match (setting(BUILDER).map(str::to_ascii_lowercase).as_deref(), facts.before) {
         (Some("dockerfile" | "docker"), _) => (Method::Dockerfile, format!("{BUILDER} is dockerfile")),
         (Some("buildpacks" | "buildpack"), _) => (Method::Buildpacks, format!("{BUILDER} is buildpacks")),
+        (Some("compose"), _) => {
+            let error = ApiError::invalid(BUILDER, "is compose, but only an app without code can become a project");
+            return Err(
+                error.hint("create another app for the project; `slipway compose up --adopt` makes this one a service")
+            );
+        }
         (Some(other), _) => {
             return Err(ApiError::invalid(BUILDER, &format!("is {other:?}, and must be dockerfile or buildpacks")));
         }
@@ -75,6 +103,22 @@ pub(crate) fn choose(facts: &Facts<'_>) -> Result<(Method, Option<String>), ApiE
 mod tests {
     use super::Method::{Buildpacks, Dockerfile};
     use super::*;
+
+    #[test]
+    fn a_compose_file_for_development_does_not_make_a_project() {
+        let is_project = |names: &str, builder: &str, file: Option<&str>| {
+            is_project(
+                &[(BUILDER.into(), builder.into())].into(),
+                &Vec::from_iter(names.split(' ').map(str::to_owned)),
+                file,
+            )
+        };
+        assert!(is_project("page README", "", Some("services: {}")) && !is_project("page", "", None));
+        assert!(
+            !is_project("package.json", "", Some("# x-slipway")) && is_project("Dockerfile", "", Some("x-slipway: {}"))
+        );
+        assert!(is_project("Dockerfile", "compose", None) && !is_project("page", "dockerfile", Some("x-slipway: {}")));
+    }
 
     fn chosen(names: &str, env: &str, before: Option<Method>) -> Result<(Method, Option<String>), ApiError> {
         let names = Vec::from_iter(names.split(' ').map(str::to_owned));

@@ -83,6 +83,18 @@ pub fn source_of(release: &Release) -> Option<(&str, Option<&str>)> {
     Some((release.meta.get(META_COMMIT)?, release.meta.get(BRANCH_KEY).map(String::as_str)))
 }
 
+/// The metadata of a release that names its commit.
+pub(crate) fn commit_meta(build: &Build, branch: Option<&str>) -> Map {
+    let meta = [
+        ("git", "true"),
+        (META_COMMIT, &build.commit),
+        ("git.subject", &build.subject),
+        ("pushed.by", &build.created_by),
+    ];
+    let meta = meta.into_iter().chain(branch.map(|branch| (BRANCH_KEY, branch)));
+    meta.map(|(name, value)| (name.to_owned(), value.to_owned())).into_map()
+}
+
 /// Parses the start timeout in an app's config variables.
 pub(crate) fn start_timeout_ms(env: &Map) -> Result<Option<u64>, ApiError> {
     let parsed = env.get(START_TIMEOUT).filter(|text| !text.trim().is_empty()).map(|text| types::units::millis(text));
@@ -111,14 +123,7 @@ impl ReleaseSpec<'_> {
         // The platform assigns the port.
         env.remove("PORT");
         env.extend(self.base.env(current));
-        let meta = [
-            ("git", "true"),
-            (META_COMMIT, &build.commit),
-            ("git.subject", &build.subject),
-            ("pushed.by", &build.created_by),
-        ];
-        let mut meta: Map = meta.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        meta.extend(branch.map(|branch| (BRANCH_KEY.to_owned(), branch.to_owned())));
+        let mut meta = commit_meta(build, branch);
         let is_declared = |kind: &&str| self.checks.is_some_and(|checks| checks.contains_key(*kind));
         let declared = Vec::from_iter(processes.keys().map(ProcessType::as_str).filter(is_declared)).join(",");
         meta.extend((!declared.is_empty()).then(|| (META_DECLARED_CHECKS.to_owned(), declared)));

@@ -1,31 +1,28 @@
 //! `compose`: deploys the services of Compose files. This reads the files and uploads; the controller plans and takes the steps.
 
-mod archive;
-mod context;
+mod export;
 mod habits;
 mod hints;
-mod images;
-mod mounts;
-mod request;
+mod secrets;
 mod show;
+mod supplier;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use api::controller as endpoints;
 use clap::{Args, Subcommand};
-use compose::{Disk, Finding, Project};
-use rpc::client::Body;
-use rpc::{CallError, Client};
+use compose::client::{Deployment, Flags, Request};
+use compose::{Disk, Project};
+use rpc::CallError;
+use stdx::IntoTree as _;
 use types::ApiError;
-use types::compose::{ComposeAction, ComposeEvent, ComposeFilesOrder, ComposeImageOrder, ComposePlan, ComposeStatus};
+use types::compose::ComposeAction;
 
-use self::request::Request;
+use self::supplier::{Terminal, follower};
 use crate::data::resource::operation::explain_old_controller;
 use crate::support::context::Context;
-use crate::support::failure::invalid;
-use crate::support::follow::Follower;
+use crate::support::failure::{Exit, invalid};
 use crate::support::input::{Consent, confirm};
 use crate::support::term::{self, Format};
 
@@ -54,6 +51,9 @@ struct Files {
     /// File with the variables for interpolation. Default: .env
     #[arg(long, global = true, value_name = "FILE")]
     env_file: Vec<PathBuf>,
+    /// Use compose.NAME.yaml as the override file, and the project PROJECT-NAME unless NAME is production
+    #[arg(long, global = true, value_name = "NAME")]
+    environment: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -72,6 +72,15 @@ enum Verb {
     Config,
     /// Stop the services; their apps keep their domains, variables and data
     Down(Down),
+    /// Give the next environment the code of all services of --environment, and apply its own files
+    Promote(Promote),
+    /// Write apps, or the project, as compose.yaml and .env
+    Export {
+        /// Apps to add to those that the project has
+        apps: Vec<String>,
+    },
+    /// Print the JSON Schema of the keys x-slipway
+    Schema,
     #[command(external_subcommand)]
     Other(Vec<String>),
 }
@@ -95,12 +104,45 @@ struct Down {
     services: Vec<String>,
 }
 
+#[derive(Debug, Args)]
+struct Promote {
+    /// Environment that gets the code. Default: the next in x-slipway.environments, or production
+    #[arg(long, value_name = "NAME")]
+    to: Option<String>,
+    #[command(flatten)]
+    review: Review,
+}
+
+#[derive(Debug, Default, Args)]
+struct Review {
+    /// Show the changes without making them
+    #[arg(long)]
+    dry_run: bool,
+    /// With --dry-run, exit with 5 if there are changes
+    #[arg(long, requires = "dry_run")]
+    exit_code: bool,
+    /// Refuse unless the plan is still the one that --dry-run gave this id
+    #[arg(long, value_name = "PLAN")]
+    expect: Option<String>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
 #[derive(Debug, Default, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 struct Up {
     /// Replace a postgres, redis, mysql or mariadb service with a managed resource; later runs keep it
     #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
     managed: Vec<String>,
+    /// Start a managed resource empty, without the data of the service that it replaces
+    #[arg(long)]
+    no_copy: bool,
+    /// Let existing apps become those of the services that name them
+    #[arg(long)]
+    adopt: bool,
+    /// Move removed datastores to the trash, and with --remove-orphans also services that have data
+    #[arg(long)]
+    delete_data: bool,
     /// Build the images even if their contexts are unchanged
     #[arg(long)]
     build: bool,
@@ -110,11 +152,8 @@ struct Up {
     /// Remove the services that the files do not define; those with volumes are only stopped
     #[arg(long)]
     remove_orphans: bool,
-    /// Show the changes without making them
-    #[arg(long)]
-    dry_run: bool,
     #[command(flatten)]
-    consent: Consent,
+    review: Review,
     /// Accepted for scripts: services always run in the background, and the command waits until they are up
     #[arg(short, long, hide = true)]
     detach: bool,
@@ -149,22 +188,38 @@ impl Compose {
     }
 }
 
-pub(crate) fn compose(context: &Context, args: Compose) -> Result<()> {
+pub(crate) fn compose(context: &Context, args: Compose) -> Result<Exit> {
     args.refuse_habits()?;
+    let files = args.files;
     match args.verb {
-        Some(Verb::Up(flags)) => up(context, &args.files, &flags),
-        Some(Verb::Down(flags)) => down(context, &args.files.name()?, &flags),
+        Some(Verb::Up(flags)) => return up(context, &files, &flags, None),
+        Some(Verb::Promote(flags)) => return promote(context, files, flags),
+        Some(Verb::Down(flags)) => down(context, &files.name()?, &flags)?,
         Some(Verb::Config) => {
-            let project = args.files.load()?;
+            let project = files.load()?;
             term::json(&project)?;
-            Request::new(&project, &Up::default()).map(drop)
+            request(&project, &Up::default())?;
+        }
+        Some(Verb::Schema) => term::json(&compose::schema())?,
+        Some(Verb::Export { apps }) => {
+            let name = files.project_name.as_ref().map(|_| files.name()).transpose()?.or(apps.first().cloned());
+            let name = name.ok_or_else(|| {
+                invalid("`compose export` needs apps, or a project").hint("name them, or add --project-name")
+            })?;
+            export::export(
+                context,
+                &name,
+                &apps,
+                files.file.first().map_or(Path::new("compose.yaml"), PathBuf::as_path),
+            )?;
         }
         Some(Verb::Ps { .. } | Verb::Other(_)) | None => {
-            let name = args.files.name()?;
+            let name = files.name()?;
             let services = context.controller()?.call(&endpoints::COMPOSE, &[&name], &()).map_err(explain)?;
-            show::services(context, &name, &services)
+            show::services(context, &name, &services)?;
         }
     }
+    Ok(Exit::Success)
 }
 
 fn down(context: &Context, name: &str, flags: &Down) -> Result<()> {
@@ -190,25 +245,17 @@ fn down(context: &Context, name: &str, flags: &Down) -> Result<()> {
 pub(crate) fn deploy(context: &Context, file: &Path, dry_run: bool) -> Result<()> {
     let files = Files { file: vec![file.to_owned()], ..Files::default() };
     let hint = |error: &ApiError| {
-        let flag =
-            ["--project-name", "--remove-orphans", "--file"].into_iter().find(|flag| error.advice().contains(flag))?;
+        let flag = ["--project-name", "--remove-orphans", "--file", "--no-copy"]
+            .into_iter()
+            .find(|flag| error.advice().contains(flag))?;
         Some(format!("{}\n{flag} is a flag of `slipway compose up --file {}`", error.advice(), file.display()))
     };
-    up(context, &files, &Up { dry_run, ..Up::default() }).map_err(|error| hints::rewrite(error, hint))
+    let flags = Up { review: Review { dry_run, ..Review::default() }, ..Up::default() };
+    up(context, &files, &flags, None).map(drop).map_err(|error| hints::rewrite(error, hint))
 }
 
 fn explain(error: CallError) -> anyhow::Error {
     explain_old_controller(error, "compose")
-}
-
-/// The error for keys that cannot be read or honoured.
-fn refusal(findings: &[Finding]) -> ApiError {
-    let lines = Vec::from_iter(findings.iter().map(ToString::to_string));
-    let mut hints = Vec::from_iter(findings.iter().filter_map(|finding| finding.hint.as_deref()));
-    hints.sort_unstable();
-    hints.dedup();
-    hints.push("nothing was changed; edit the file, or replace the key in an override file");
-    invalid(lines.join("\n")).hint(hints.join("\n"))
 }
 
 impl Files {
@@ -220,6 +267,8 @@ impl Files {
             project_directory: self.project_directory.clone(),
             env_files: self.env_file.clone(),
             profiles: self.profile.clone(),
+            environment: self.environment.clone(),
+            is_preview: false,
         };
         compose::load(&Disk, &options).map_err(|error| {
             let hint = error.finding().hint.as_deref().unwrap_or("correct the file, or name another with --file");
@@ -229,136 +278,91 @@ impl Files {
 
     /// A project that is named needs no files.
     fn name(&self) -> Result<String> {
-        self.project_name.clone().map_or_else(|| Ok(self.load()?.name), Ok)
+        let Some(name) = &self.project_name else { return Ok(self.load()?.name) };
+        Ok(self
+            .environment
+            .as_ref()
+            .map_or_else(|| name.clone(), |environment| compose::environment_name(name, environment)))
     }
 }
 
-fn up(context: &Context, files: &Files, flags: &Up) -> Result<()> {
-    let project = files.load()?;
-    let mut request = Request::new(&project, flags)?;
-    let controller = context.controller()?;
-    let name = project.name.as_str();
-    images::find(&controller, &controller.call(&endpoints::COMPOSE, &[name], &()).map_err(explain)?, &mut request)?;
-    let plan = plan(&controller, name, &mut request)?;
-    images::check(&controller, &project, &plan, &request)?;
-    let shown = images::with_tag_checks(&project, flags.pull, plan.clone());
-    if flags.dry_run {
-        return show::preview(context, &shown);
+/// The request for a project, after its notes are shown.
+fn request(project: &Project, flags: &Up) -> Result<Request> {
+    let mut request = Request::new(&Disk, project, &Flags { build: flags.build, pull: flags.pull })?;
+    for note in &request.notes {
+        term::note(&format!(
+            "note: {note}{}",
+            note.hint.as_ref().map(|hint| format!("\n      {hint}")).unwrap_or_default()
+        ));
+    }
+    let body = &mut request.project;
+    body.managed = flags.managed.iter().cloned().into_set();
+    body.remove_orphans = flags.remove_orphans;
+    body.deletes_data = flags.delete_data;
+    body.adopts = flags.adopt;
+    body.copies_data = !flags.no_copy
+        && (!body.managed.is_empty() || body.services.values().any(|one| one.settings.managed.is_some()));
+    body.expects.clone_from(&flags.review.expect);
+    Ok(request)
+}
+
+fn promote(context: &Context, mut files: Files, flags: Promote) -> Result<Exit> {
+    let from = files.environment.clone().ok_or_else(|| {
+        invalid("`compose promote` needs the environment whose code is promoted")
+            .hint("slipway compose promote --environment staging")
+    })?;
+    let source = files.load()?;
+    let order = &source.settings.environments;
+    let next = order
+        .iter()
+        .skip_while(|name| **name != from)
+        .nth(1)
+        .cloned()
+        .or((!order.contains(&from)).then(|| "production".to_owned()));
+    let to = flags.to.or(next).filter(|to| *to != from);
+    files.environment =
+        Some(to.ok_or_else(|| invalid(format!("no environment follows {from}")).hint("name one with --to"))?);
+    up(context, &files, &Up { review: flags.review, ..Up::default() }, Some(source.name))
+}
+
+/// `promotes` is the project whose code the services get.
+fn up(context: &Context, files: &Files, flags: &Up, promotes: Option<String>) -> Result<Exit> {
+    let project = &files.load()?;
+    let mut request = request(project, flags)?;
+    let supplier = &Terminal { context, controller: context.controller()?, project };
+    let (name, review) = (project.name.as_str(), &flags.review);
+    let services = supplier.controller.call(&endpoints::COMPOSE, &[name], &()).map_err(explain)?;
+    request.project.values = secrets::values(project)?;
+    request.project.promotes.clone_from(&promotes);
+    let mut deployment = Deployment { supplier, name, project, request };
+    let plan = deployment.plan(&services)?;
+    let shown = deployment.shown(&plan);
+    if review.dry_run {
+        show::preview(context, &shown)?;
+        return Ok(if review.exit_code && show::has_changes(&shown) { Exit::Changes } else { Exit::Success });
     }
     show::plan(&shown, term::note);
-    for change in plan.services.iter().filter(|change| change.managed && change.action == ComposeAction::Deploy) {
-        flags
-            .consent
-            .confirm(&format!("replacing service {} with an empty database", change.service), &change.service)?;
+    let mut questions = Vec::from_iter(
+        promotes.filter(|_| show::has_changes(&plan)).map(|source| (format!("promoting {source} to {name}"), name)),
+    );
+    for change in &plan.services {
+        let service = change.service.as_str();
+        if change.managed && change.action == ComposeAction::Deploy {
+            let data =
+                if change.notes.iter().any(|note| note.contains("gets a copy")) { "a copy of its" } else { "an empty" };
+            questions.push((format!("replacing service {service} with {data} database"), service));
+        }
+        questions.extend(change.deletes.iter().map(|data| (format!("deleting {data} of service {service}"), service)));
     }
-    images::forget_movable(&project, flags.pull, &mut request);
-    for change in plan.services.iter().filter(|change| !change.managed) {
-        let is_needed = matches!(change.action, ComposeAction::Create | ComposeAction::Deploy);
-        if let Some((digest, content)) = request.layers.get(&change.service).filter(|_| is_needed) {
-            let upload = &endpoints::LAYER_CREATE;
-            let headers = [("Content-Type", "application/x-tar")];
-            controller.request(&upload.method, &upload.fill(&[digest.as_str()]), &headers, Body::Bytes(content))?;
-        }
+    for (action, answer) in &questions {
+        review.consent.confirm(action, answer)?;
+        // The answer is about this plan.
+        deployment.request.project.expects = Some(plan.id.clone()).filter(|id| !id.is_empty());
     }
-    let mut uploaded = Vec::new();
-    let services = loop {
-        match follow(&controller, &plan, &request)? {
-            Outcome::Done(services) => break services,
-            Outcome::Files(order) if uploaded.contains(&order) => {
-                let text = format!("the volume {} was filled, but the project does not find it", order.volume);
-                return Err(invalid(text).hint("give the volume another name").into());
-            }
-            Outcome::Files(order) => {
-                upload(&controller, &project, &order)?;
-                uploaded.push(order);
-            }
-            Outcome::Images(orders) => {
-                images::provide(context, &controller, (&project, &plan), flags.pull, &orders, &mut request)?
-            }
-        }
-    };
-    if context.format == Format::Json {
-        return term::json(&serde_json::json!({ "plan": shown, "services": services }));
+    let services = deployment.apply(&plan)?;
+    match context.format {
+        Format::Json => term::json(&serde_json::json!({ "plan": shown, "services": services }))?,
+        _ => show::services(context, name, &services)?,
     }
-    show::services(context, name, &services)
-}
-
-/// An earlier controller refuses the names of volumes and `on-failure`. It gets the request without them.
-fn plan(controller: &Client, name: &str, request: &mut Request) -> Result<ComposePlan, CallError> {
-    match controller.call(&endpoints::COMPOSE_PLAN, &[name], &request.project) {
-        Err(CallError::Refused(error)) if error.message.contains("unknown field `restarts_on_failure`") => {
-            term::note("note: this cluster's version restarts a service with `on-failure` after status 0 too");
-            request.project.services.values_mut().for_each(|service| service.restarts_on_failure = false);
-            plan(controller, name, request)
-        }
-        Err(CallError::Refused(error)) if error.message.contains("unknown field `name`") => {
-            let mounts = request.project.services.values_mut().flat_map(|service| &mut service.volumes);
-            mounts
-                .filter(|mount| !mount.source.as_ref().is_some_and(|source| source.contains('/')))
-                .for_each(|mount| mount.name = None);
-            request.project.services.values_mut().for_each(|service| service.restarts_on_failure = false);
-            controller.call(&endpoints::COMPOSE_PLAN, &[name], &request.project)
-        }
-        outcome => outcome,
-    }
-}
-
-fn upload(controller: &Client, project: &Project, order: &ComposeFilesOrder) -> Result<()> {
-    let path =
-        mounts::first_files(project, &order.source).context("the controller asks for files that the project lacks")?;
-    term::note(&format!("copying {} to the volume {} of {}", path.display(), order.volume, order.app));
-    let host = order.host.as_ref().map_or("", types::HostId::as_str);
-    crate::data::volume::upload::fill(controller, order.app.as_str(), &order.volume, host, &path)
-}
-
-/// The temporary errors after which a run is followed again. Each restart of a controller causes one.
-const REFUSALS_MAX: u32 = 10;
-
-enum Outcome {
-    Images(BTreeMap<String, ComposeImageOrder>),
-    Files(ComposeFilesOrder),
-    Done(Vec<ComposeStatus>),
-}
-
-fn follow(controller: &Client, plan: &ComposePlan, request: &Request) -> Result<Outcome> {
-    let (name, id) = (plan.project.as_str(), os::entropy::uuid());
-    let follower = follower("up", plan, &id);
-    let controller = controller.clone().timeout(None);
-    let (mut seen, mut refusals) = (0_u64, 0);
-    follower.await_end(|| {
-        let query = [("id", id.as_str()), ("seen", &seen.to_string())];
-        for event in controller.lines(&endpoints::COMPOSE_UP, &[name], &query, &request.project)? {
-            match event {
-                Ok(ComposeEvent::Progress { service, text }) if !text.is_empty() => {
-                    seen += 1;
-                    term::note(&format!("{service}: {text}"));
-                }
-                Ok(ComposeEvent::Images(orders)) => return Ok(Outcome::Images(orders)),
-                Ok(ComposeEvent::Files(order)) => return Ok(Outcome::Files(order)),
-                Ok(ComposeEvent::Done(services)) => return Ok(Outcome::Done(services)),
-                // A keep-alive, or an event of a newer version.
-                Ok(_) | Err(CallError::Decode { .. }) => {}
-                // A controller of 103bc085 begins again with each request, and may end each run with the same temporary error.
-                Err(CallError::Refused(error)) => {
-                    refusals += 1;
-                    return Err(CallError::Refused(ApiError {
-                        retryable: error.retryable && refusals < REFUSALS_MAX,
-                        ..error
-                    }));
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        let lost = "the connection to the controller was lost before the project was deployed";
-        Err(CallError::Refused(ApiError::retryable(types::Code::Unavailable, lost)))
-    })
-}
-
-fn follower(verb: &str, plan: &ComposePlan, id: &str) -> Follower {
-    // Each app of the project lists the operation, and the first one exists first.
-    let (project, app) = (&plan.project, plan.services.first().map_or("", |change| change.app.as_str()));
-    Follower::new(format!(
-        "`compose {verb}` continues as operation {id:.8}; `slipway compose ps --project-name {project}` shows the apps, \
-         and `slipway kill {id:.8} --app {app}` cancels it"
-    ))
+    Ok(Exit::Success)
 }

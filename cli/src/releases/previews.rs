@@ -36,6 +36,13 @@ enum Verb {
         #[arg(short, long)]
         yes: bool,
     },
+    /// Give a preview new data and variables, and deploy its commit again
+    Reset {
+        /// Its branch, the number of its pull request, or the name of its app
+        preview: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// End a preview, and delete its data
     End {
         /// Its branch, the number of its pull request, or the name of its app
@@ -47,9 +54,15 @@ enum Verb {
 
 #[derive(Debug, Args)]
 struct Settings {
-    /// Config variables that previews inherit; '' for none, which is the default
+    /// Config variables that previews inherit, or NAME=OTHER for the value of another; '' for none, which is the default
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     inherit: Option<Vec<String>>,
+    /// Set NAME to the URL of APP's preview of the same branch, or else to APP's own; '' for none
+    #[arg(long, value_name = "NAME=APP", value_delimiter = ',', value_parser = reference)]
+    refer: Option<Vec<(String, String)>>,
+    /// For a project, the service in which --scrub and --seed run
+    #[arg(long, value_name = "NAME")]
+    service: Option<String>,
     /// Start with a copy of the databases and volumes of this app, or of another
     #[arg(long, value_name = "APP", num_args = 0..=1, default_missing_value = "", conflicts_with = "empty")]
     fork: Option<String>,
@@ -85,6 +98,34 @@ struct Settings {
     alerts: Option<bool>,
 }
 
+fn reference(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').or(text.is_empty().then_some(("", "")));
+    pair.map(|(name, app)| (name.to_owned(), app.to_owned())).ok_or("use NAME=APP")
+}
+
+/// The controller replaces the preview. The build then waits for its data.
+fn reset(context: &Context, controller: &Client, parent: &App, one: &PreviewSummary) -> Result<()> {
+    let commit = one.commit.clone().ok_or_else(|| {
+        let error = Fault::NothingToRun.error(format!("the preview {} has not been deployed", one.name));
+        error.hint("push its branch again, or run `slipway repo sync --retry`")
+    })?;
+    let app = controller.clone().timeout(None).call(
+        &endpoints::PREVIEW_RESET,
+        &[parent.id.as_str(), one.id.as_str()],
+        &(),
+    )?;
+    term::note(&format!(
+        "deleted the data of {0}; if this is interrupted, `slipway rebuild --commit {commit:.12} --app {0}` deploys it",
+        app.name
+    ));
+    super::builds::start_for(
+        context,
+        controller,
+        &app,
+        &endpoints::NewBuild { commit: Some(commit), ..Default::default() },
+    )
+}
+
 pub(crate) fn previews(context: &Context, args: Previews) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
@@ -104,6 +145,11 @@ pub(crate) fn previews(context: &Context, args: Previews) -> Result<()> {
             }
             controller.timeout(None).call(&endpoints::PREVIEW_SETTINGS_DELETE, &id, &())?
         }
+        Verb::Reset { preview, consent } => {
+            let one = find(&all.previews, &preview)?;
+            consent.confirm(&format!("deleting the data of the preview {}, permanently", one.name), &preview)?;
+            return reset(context, &controller, &app, one);
+        }
         Verb::End { preview, consent } => {
             let one = find(&all.previews, &preview)?;
             consent.confirm(&format!("deleting the preview {} with its data, permanently", one.name), &preview)?;
@@ -120,11 +166,28 @@ pub(crate) fn previews(context: &Context, args: Previews) -> Result<()> {
 }
 
 fn change(app: &App, settings: Settings) -> PreviewSettingsChange {
-    let Settings { inherit, fork, empty, scrub, seed, max, idle, lifetime, domain, password, cron, alerts } = settings;
+    let Settings {
+        inherit,
+        refer,
+        service,
+        fork,
+        empty,
+        scrub,
+        seed,
+        max,
+        idle,
+        lifetime,
+        domain,
+        password,
+        cron,
+        alerts,
+    } = settings;
     let source = fork.map(|name| if name.is_empty() { app.name.to_string() } else { name }).or(empty.then(String::new));
     let inherit = inherit.map(|names| names.into_iter().filter(|name| !name.is_empty()).into_set());
     PreviewSettingsChange {
         inherit,
+        references: refer.map(|pairs| pairs.into_iter().filter(|(name, _)| !name.is_empty()).into_map()),
+        service,
         source,
         scrub,
         seed,
@@ -141,7 +204,8 @@ fn change(app: &App, settings: Settings) -> PreviewSettingsChange {
 fn warn(context: &Context, controller: &Client, app: &App, all: &endpoints::Previews) -> Result<()> {
     let Some(settings) = &all.settings else { return Ok(()) };
     let env = context.release(controller, app)?.map(|release| release.env).unwrap_or_default();
-    for name in settings.inherit.iter().filter(|name| !env.contains_key(*name)) {
+    let sources = settings.inherit.iter().filter_map(|entry| entry.rsplit('=').next());
+    for name in sources.filter(|name| !env.contains_key(*name)) {
         term::note(&format!("warning: {} has no variable {name} yet", app.name));
     }
     if !settings.inherit.is_empty() {
@@ -212,6 +276,8 @@ fn show_settings(settings: &PreviewSettings, all: &endpoints::Previews) {
         ("Scrub", settings.scrub.clone()),
         ("Seed", settings.seed.clone()),
         ("Inherits", if inherited.is_empty() { "no variables".to_owned() } else { inherited }),
+        ("Refers", Vec::from_iter(settings.references.keys().map(String::as_str)).join(", ")),
+        ("Service", settings.service.clone()),
         ("Limits", limits),
         ("Domain", settings.domain.clone()),
         ("Password", password),
@@ -247,6 +313,7 @@ fn show(app: &App, all: &endpoints::Previews) {
     term::out("");
     term::table(&["BRANCH", "APP", "STATE", "COMMIT", "ENDS IN", "URL"], &Vec::from_iter(all.previews.iter().map(row)));
     for one in &all.previews {
+        one.urls.iter().for_each(|(service, url)| term::out(&format!("{} {service}: {url}", one.name)));
         one.preview.notes.iter().for_each(|note| term::note(&format!("{}: {note}", one.name)));
     }
 }

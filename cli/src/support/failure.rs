@@ -122,6 +122,8 @@ pub enum Exit {
     NotFound = 3,
     /// The platform is unreachable or not ready.
     Unavailable = 4,
+    /// A dry run with `--exit-code` has found changes.
+    Changes = 5,
 }
 
 impl From<Exit> for ExitCode {

@@ -5,7 +5,8 @@
 //!
 //! | Phase | Steps |
 //! |---|---|
-//! | Create | Create the missing apps, without jobs |
+//! | Create | Create or adopt the missing apps, without jobs, and store the project's secrets |
+//! | Provision | Create the datastores that builds need |
 //! | Image | The client pulls or builds the images. Running services have not been touched yet |
 //! | Prepare | Add names and links, and remove the routes of ports that are closed |
 //! | Fill | The client uploads the first files of new volumes |
@@ -13,10 +14,19 @@
 //! | Start | In the order of `depends_on`: provision, deploy, scale and change routes |
 //! | Finish | Remove the names and links that only replaced jobs needed |
 //! | Retire | Stop or remove the apps of removed services |
+//! | Withdraw, Publish | Remove the routes of domains, and then add them, so that one can move to another service |
+//! | Settle | Set tasks, autoscaling, standbys and the routes of paths, and record the result |
 
+mod datastores;
+mod drift;
+mod export;
+mod items;
 mod managed;
 mod names;
+mod native;
+mod owned;
 mod ports;
+mod preview;
 mod proxy;
 mod schedule;
 mod sharing;
@@ -24,15 +34,20 @@ mod state;
 mod steps;
 mod target;
 mod undo;
+mod variables;
 mod volume_names;
 mod volumes;
 
+pub use export::export;
+pub use items::Item;
 pub use managed::NewDatabase;
-pub use names::{app_name, is_member};
+pub use names::{app_name, home_name, is_member, membership};
 pub use ports::Address;
-pub use schedule::{Next, Phase, Plan, ServicePlan, Step};
+pub use preview::{confine, copied_meta, scrub_variables};
+pub use schedule::{BuildOrder, Next, Phase, Plan, ServicePlan, Step};
 pub use sharing::mounted;
-pub use state::{Cluster, Member, Settings, is_long_running};
+pub use state::{Cluster, DataCopy, Member, Settings, is_long_running};
 pub use steps::{down, plan};
-pub use target::{Target, may_complete};
+pub use target::{Target, may_complete, rollout};
 pub use undo::{remove_resources, restart, stop_order};
+pub use variables::{Secrets, needs_home};

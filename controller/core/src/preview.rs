@@ -34,7 +34,10 @@ pub const CERTIFICATES_PER_WEEK_MAX: usize = 20;
 const WEEK_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 /// The variables that choose how the source is built and started. Every preview gets them, since none holds a command or a URL.
-const BUILD_SETTINGS: [&str; 12] = [
+const BUILD_SETTINGS: [&str; 15] = [
+    types::compose::ENVIRONMENT,
+    "COMPOSE_FILE",
+    "COMPOSE_PROFILES",
     APP_DIR_SETTING,
     BUILDER,
     DOCKERFILE,
@@ -68,6 +71,22 @@ pub fn name(parent: &App, branch: &str, pull_request: Option<u64>, attempt: u32)
         .expect("the parent's name starts with a letter")
 }
 
+/// The name of the app of a service, in the preview of a project whose own app is `group`.
+#[must_use]
+pub fn service_name(group: &App, service: &str) -> AppName {
+    let start = group.name.as_str().rsplit_once('-').map_or("", |(start, _)| start);
+    let text = format!("{start:.21}-{:.12}", service.to_ascii_lowercase());
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let hash = stdx::Rng::new(stdx::hash(format!("{} {service}", group.name).bytes())).below(1 << 20);
+    AppName::parse(&format!("{}-{hash:05x}", Vec::from_iter(words).join("-")))
+        .expect("the group's name starts with a letter")
+}
+
+/// The variables that previews inherit, each with the parent's variable that has its value.
+fn marked(settings: &PreviewSettings) -> impl Iterator<Item = (&str, &str)> {
+    settings.inherit.iter().map(|entry| entry.split_once('=').unwrap_or((entry, entry)))
+}
+
 /// Validates the name of a branch.
 ///
 /// # Errors
@@ -94,7 +113,12 @@ pub fn check(settings: &PreviewSettings) -> Result<(), Invalid> {
     if settings.inherit.len() > INHERITED_MAX {
         return Err(Invalid::new("inherit", format!("may name at most {INHERITED_MAX} variables")));
     }
-    validate::env("inherit", &settings.inherit.iter().map(|name| (name.clone(), String::new())).into_map())?;
+    let names = marked(settings).flat_map(|(name, source)| [name, source]);
+    validate::env("inherit", &names.map(|name| (name.into(), String::new())).into_map())?;
+    if settings.references.len() > INHERITED_MAX {
+        return Err(Invalid::new("references", format!("may name at most {INHERITED_MAX} variables")));
+    }
+    validate::env("references", &settings.references.keys().map(|name| (name.clone(), String::new())).into_map())?;
     for (field, command) in [("scrub", &settings.scrub), ("seed", &settings.seed)] {
         if command.len() > COMMAND_BYTES_MAX || command.contains('\0') {
             return Err(Invalid::new(field, format!("must be text of at most {COMMAND_BYTES_MAX} bytes")));
@@ -107,7 +131,13 @@ pub fn check(settings: &PreviewSettings) -> Result<(), Invalid> {
 #[must_use]
 pub fn settings_of(parent: &PreviewSettings, is_untrusted: bool) -> PreviewSettings {
     match is_untrusted {
-        true => PreviewSettings { inherit: [].into(), source: None, scrub: String::new(), ..parent.clone() },
+        true => PreviewSettings {
+            inherit: [].into(),
+            references: [].into(),
+            source: None,
+            scrub: String::new(),
+            ..parent.clone()
+        },
         false => parent.clone(),
     }
 }
@@ -115,8 +145,8 @@ pub fn settings_of(parent: &PreviewSettings, is_untrusted: bool) -> PreviewSetti
 /// The settings of an existing preview after those of its parent have changed.
 #[must_use]
 pub fn follow(own: &PreviewSettings, parent: &PreviewSettings) -> PreviewSettings {
-    let PreviewSettings { inherit, source, scrub, domain, .. } = own.clone();
-    PreviewSettings { inherit, source, scrub, domain, ..parent.clone() }
+    let PreviewSettings { inherit, references, source, scrub, domain, .. } = own.clone();
+    PreviewSettings { inherit, references, source, scrub, domain, ..parent.clone() }
 }
 
 /// The variables that a preview inherits from `parent`, with notes on those that it does not get although they are marked or
@@ -131,19 +161,23 @@ pub fn inherited(settings: &PreviewSettings, is_untrusted: bool, parent: &Map, r
     let passwords = Vec::from_iter(resources.values().filter_map(|value| types::secret::password(value)));
     let mut env = Map::new();
     let mut notes = Vec::new();
-    for (name, value) in parent.iter().filter(|(name, _)| is_wanted(name)) {
+    let renamed = marked(settings).filter(|(name, source)| name != source);
+    let renamed = renamed.filter_map(|(name, source)| Some((name, parent.get(source)?)));
+    for (name, value) in
+        parent.iter().filter(|(name, _)| is_wanted(name)).map(|(name, value)| (name.as_str(), value)).chain(renamed)
+    {
         if resources.contains_key(name)
             || passwords.iter().any(|password| !password.is_empty() && value.contains(password))
         {
             notes.push(format!("{name} is not inherited, because it leads to a resource of the parent"));
         } else {
-            env.insert(name.clone(), value.clone());
+            env.insert(name.into(), value.clone());
         }
     }
-    let unset = settings.inherit.iter().filter(|name| !parent.contains_key(*name));
+    let unset = marked(settings).map(|(_, source)| source).filter(|name| !parent.contains_key(*name));
     notes.extend(unset.map(|name| format!("{name} is not inherited, because the parent does not have it")));
-    let lacking =
-        parent.keys().filter(|name| affects_build(name) && !is_wanted(name) && !resources.contains_key(*name));
+    let is_given = |name: &String| is_wanted(name) || env.contains_key(name) || settings.references.contains_key(name);
+    let lacking = parent.keys().filter(|name| affects_build(name) && !is_given(name) && !resources.contains_key(*name));
     notes.extend(note_on_build(settings, is_untrusted, &Vec::from_iter(lacking.map(String::as_str))));
     (env, notes)
 }

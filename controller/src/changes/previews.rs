@@ -1,6 +1,7 @@
 //! Creates and ends previews. A preview is an app whose record has the field `preview`; it has no other record.
 
 pub(crate) mod route;
+pub(crate) mod service;
 pub(crate) mod sleep;
 
 use api::cell::PRESENCE;
@@ -100,13 +101,20 @@ fn create(controller: &Controller, parent: &App, new: &NewPreview, now_ms: u64) 
         pushed_ms: now_ms,
         used_ms: now_ms,
         sleep: None,
+        group: None,
+        model: None,
     };
     let id = AppId::parse(&os::entropy::uuid()).expect("a UUID is an id");
-    let app = App { deploy_timeout: parent.deploy_timeout, tags: parent.tags.clone(), ..apps::blank(id, name) };
-    let change = route::add(controller, Change::new(), parent, &app, &mut preview)?;
+    let mut app = App { deploy_timeout: parent.deploy_timeout, tags: parent.tags.clone(), ..apps::blank(id, name) };
+    let mut change = Change::new();
+    match types::compose::home_of(parent) {
+        // The preview of a project is a project of its own, whose services have the routes.
+        Some(_) => app.meta = controller_core::compose::membership(app.name.as_str(), types::compose::HOME, &app.name),
+        None => change = route::add(controller, change, parent, &app, &mut preview)?,
+    }
     let app = previews::with(app, preview);
     let change = services::claim(&controller.store, apps::add_to(change, &app), &app, service_name(&app, "web"))?;
-    let repository = repository(controller, parent, new)?;
+    let repository = repository(controller, parent, new.is_untrusted)?;
     log::info!(app:% = app.name, parent:% = parent.name; "preview created");
     Ok((change.with(|txn| REPOSITORIES.put_in(txn, &[app.id.as_str()], &repository)), app))
 }
@@ -128,16 +136,40 @@ fn free_name(controller: &Controller, parent: &App, new: &NewPreview, zone: &str
 }
 
 /// A new preview's repository. It shares the parent's packs, and its caches unless the code is untrusted.
-fn repository(controller: &Controller, parent: &App, new: &NewPreview) -> Result<Repository, ApiError> {
+fn repository(controller: &Controller, parent: &App, is_untrusted: bool) -> Result<Repository, ApiError> {
     let parents = REPOSITORIES.get(&controller.store, &[parent.id.as_str()])?.map(|row| row.value).unwrap_or_default();
     let mut own = Repository { version: 0, refs: [].into(), built: None, ..parents };
     own.cache.iter_mut().for_each(|cache| cache.hosts.clear());
-    Ok(if new.is_untrusted { Repository { cache: None, steps: Vec::new(), pins: [].into(), ..own } } else { own })
+    Ok(if is_untrusted { Repository { cache: None, steps: Vec::new(), pins: [].into(), ..own } } else { own })
+}
+
+/// Replace a preview with a new one that has its commits, and so can build them again.
+pub(crate) fn reset(controller: &Controller, by: By<'_>, app: &App, preview: &Preview) -> Result<App, ApiError> {
+    let old = REPOSITORIES.get(&controller.store, &[app.id.as_str()])?.map(|row| row.value).unwrap_or_default();
+    end(controller, by, app, "it is reset")?;
+    let Preview { branch, pull_request, is_untrusted, .. } = preview.clone();
+    let new = open(controller, by, &preview.parent, &NewPreview { branch, pull_request, is_untrusted })?;
+    controller.writer.commit(By::Platform, || {
+        let id = [new.id.as_str()];
+        let own = REPOSITORIES
+            .get(&controller.store, &id)?
+            .ok_or_else(|| ApiError::not_found("preview", new.name.as_str()))?;
+        let own =
+            Repository { packs: old.packs.clone(), tips: old.tips.clone(), shallow: old.shallow.clone(), ..own.value };
+        Ok((Change::new().with(|txn| REPOSITORIES.put_in(txn, &id, &own)), ()))
+    })?;
+    Ok(new)
 }
 
 /// Delete a preview with its data. Nothing goes to the trash.
 pub(crate) fn end(controller: &Controller, by: By<'_>, app: &App, reason: &str) -> Result<Deleted, ApiError> {
     // First, so that a crash in between leaves a preview that is ended again.
+    for service in previews::services(&controller.store, &app.id)? {
+        match end(controller, by, &service, reason) {
+            Err(error) if error.code != types::Code::NotFound => return Err(error),
+            _ => {}
+        }
+    }
     trash::purge::belongings(controller, by, &app.id)?;
     let deleted = app_changes::remove(controller, by, app)?;
     log::info!(app:% = app.name, reason; "preview ended");

@@ -72,7 +72,7 @@ pub(crate) fn allowed(controller: &Controller, call: &Call, role: Role) -> Resul
     if role > call.by().grant.role || role == Role::AppAdmin {
         check_all(controller, call.by(), &resource)?;
     }
-    if let (true, [user]) = (role > Role::AppRead, resource.apps.as_slice())
+    if let (true, [user, ..]) = (role > Role::AppRead, resource.apps.as_slice())
         && let Some(app) = find_app_by_id(&controller.store, user)?
     {
         let is_ready = app.value.preview.as_ref().is_some_and(|preview| preview.phase == PreviewPhase::Ready);

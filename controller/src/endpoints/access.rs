@@ -9,9 +9,9 @@ pub(crate) mod oidc;
 pub(crate) mod sessions;
 pub(crate) mod tokens;
 
-use api::controller::{BY, FOR_APP, FOR_KEY, METRICS};
+use api::controller::{AS_CONNECTOR, BY, FOR_APP, FOR_KEY, METRICS};
 use api::dashboard::SessionParent;
-use api::objects::{TOKENS, TokenRecord, USED};
+use api::objects::{CONNECTIONS, TOKENS, TokenRecord, USED};
 use data_encoding::BASE64;
 use os::clock::WallTime;
 use rpc::endpoint::Needs;
@@ -43,8 +43,17 @@ pub(crate) fn new_secret(id: &KeyId) -> (String, String) {
 /// Identify a caller on the internal socket.
 pub(crate) fn inside(controller: &Controller, needs: Needs, call: &Call) -> Result<Principal, ApiError> {
     if let Some(app) = call.header(FOR_APP) {
-        let app = app.parse().map_err(|_| ApiError::invalid(FOR_APP, "is not the id of an app"))?;
-        let grant = Grant { role: Role::AppDeploy, apps: [app].into() };
+        let app: types::AppId = app.parse().map_err(|_| ApiError::invalid(FOR_APP, "is not the id of an app"))?;
+        let grant = match call.header(AS_CONNECTOR) {
+            None => Grant { role: Role::AppDeploy, apps: [app].into() },
+            Some(_) => {
+                let connector =
+                    CONNECTIONS.get(&controller.store, &[app.as_str()])?.and_then(|row| row.value.connector);
+                let error = Fault::RoleTooSmall
+                    .error("a project is deployed with the permissions of whoever connected it, who is not known");
+                connector.ok_or_else(|| error.hint("connect it again: slipway repo connect URL"))?.grant
+            }
+        };
         return admit(controller, Principal { name: "repository".to_owned(), grant, ends_ms: 0 }, needs, call);
     }
     let Some(id) = call.header(FOR_KEY) else {

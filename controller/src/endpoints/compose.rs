@@ -1,6 +1,7 @@
 //! Endpoints that plan and list Compose projects, and start and follow their runs. `operations::compose` takes the steps.
 
 mod check;
+mod request;
 
 use std::time::Duration;
 
@@ -11,18 +12,21 @@ use rpc_server::serve::{Call, LineWriter};
 use stdx::IntoTree as _;
 use store_client::table::Row;
 use types::access::Role;
-use types::compose::{ComposeAction, ComposeEvent, ComposePlan, ComposeProject, ComposeStatus};
+use types::compose::{
+    ComposeAction, ComposeEvent, ComposeExport, ComposePlan, ComposeProject, ComposeService, ComposeStatus,
+};
 use types::route::RouteKind;
 use types::{ApiError, Code, Fault};
 
+use self::request::Request;
 use super::follow;
 use crate::changes::deployments::queue;
 use crate::limits::COMMIT_TRIES_MAX;
-use crate::operations::compose::{self as operation, observe};
+use crate::operations::compose::{self as operation, observe, status};
 use crate::records::ids::new_id;
 use crate::records::lookup::deployment_under_way;
 use crate::records::state::Controller;
-use crate::records::{inputs, routes};
+use crate::records::{audit, inputs, permissions, routes};
 
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
@@ -39,12 +43,43 @@ const EXIT_MARGIN_MS: u64 = 60_000;
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<ComposeStatus>, ApiError> {
     let mut cluster = observe::cluster(controller, call.param(0), None)?;
     cluster.members.retain(|_, member| call.by().grant.allows(Role::AppRead, &member.app));
-    observe::status(controller, call, &cluster)
+    status::of(controller, call, &cluster)
 }
 
 /// `POST /compose/:project/plan`
 pub(crate) fn plan(controller: &Controller, call: &Call, project: &ComposeProject) -> Result<ComposePlan, ApiError> {
-    describe(controller, call, check::plan(controller, call, project)?)
+    let Request { plan, id, .. } = Request::read(controller, call, project)?;
+    Ok(ComposePlan { id, ..describe(controller, call, plan)? })
+}
+
+/// `GET /compose/:project/export`
+pub(crate) fn export(controller: &Controller, call: &Call) -> Result<ComposeExport, ApiError> {
+    let name = call.param(0);
+    let mut wanted = ComposeProject { adopts: true, ..ComposeProject::default() };
+    let mut apps = Vec::new();
+    for asked in call.query("apps").unwrap_or_default().split(',').filter(|app| !app.is_empty()) {
+        let app = controller.app(asked)?.value;
+        permissions::check(call.by(), Role::AppDeploy, &app, asked)?;
+        let service = app.name.as_str().strip_prefix(&format!("{name}-")).unwrap_or(app.name.as_str());
+        let mut spec = ComposeService::default();
+        spec.settings.app = Some(app.name.clone());
+        wanted.services.extend(compose::is_member(name, &app).is_none().then(|| (service.to_owned(), spec)));
+        apps.push(app);
+    }
+    let cluster = observe::cluster(controller, name, Some(&wanted))?;
+    check::role(call, &cluster, Role::AppDeploy)?;
+    if let Some(app) = apps.iter().find(|app| cluster.members.values().all(|member| member.app.id != app.id)) {
+        let error = Fault::Validation.error(format!("app {} cannot be a service of project {name}", app.name));
+        return Err(error.hint("leave out previews, datastores, and the apps of other projects"));
+    }
+    if cluster.services().next().is_none() {
+        let error = Fault::AppNotFound.error(format!("no app belongs to the Compose project {name:.100}"));
+        return Err(error.hint("name the apps: slipway compose export APP... --project-name NAME"));
+    }
+    for (_, member) in cluster.services() {
+        audit::note(controller, call, Some(&member.app.id), "export of its settings and variables".to_owned());
+    }
+    compose::export(name, &cluster)
 }
 
 /// `PUT /compose/:project`
@@ -96,7 +131,8 @@ fn repeated(controller: &Controller, call: &Call) -> Result<Option<String>, ApiE
 /// Returns the id of the run to follow, unless there is nothing to do.
 fn begin_up(controller: &Controller, call: &Call, project: &ComposeProject) -> Result<Option<String>, ApiError> {
     let id = new_id(call.query("id").unwrap_or_default())?;
-    let plan = check::plan(controller, call, project)?;
+    let Request { project, plan, author, .. } = &Request::read(controller, call, project)?;
+    let call = author;
     let input = match COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.filter(|row| row.value.ended_ms.is_none())
     {
         None if matches!(plan.next(&[].into()), Next::Done) => return Ok(None),
@@ -209,7 +245,8 @@ pub(crate) fn down(controller: &Controller, call: &Call) -> Result<ComposePlan, 
 }
 
 fn plan_down(controller: &Controller, call: &Call) -> Result<ComposeDown, ApiError> {
-    let cluster = observe::cluster(controller, call.param(0), None)?;
+    let mut cluster = observe::cluster(controller, call.param(0), None)?;
+    cluster.members.retain(|service, _| call.flag("volumes") || service != types::compose::HOME);
     if cluster.members.values().all(|member| !call.by().grant.allows(Role::AppRead, &member.app)) {
         let error = Fault::AppNotFound.error(format!("no app belongs to the Compose project {:.100}", call.param(0)));
         return Err(error.hint("name the project with --project-name; `slipway apps` lists the apps"));
@@ -253,5 +290,5 @@ fn describe(controller: &Controller, call: &Call, plan: compose::Plan) -> Result
             change.notes.push(format!("stops serving {}", Vec::from_iter(domains).join(", ")));
         }
     }
-    Ok(ComposePlan { project: call.param(0).to_owned(), services })
+    Ok(ComposePlan { project: call.param(0).to_owned(), services, id: String::new() })
 }

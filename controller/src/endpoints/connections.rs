@@ -1,14 +1,15 @@
 //! Endpoints for an app's connection to a git repository. The git receiver polls it, and deploys.
 
 use api::controller::{
-    self as endpoints, Approval, Connection, ConnectionChange, ConnectionRecord, ConnectionState, Deleted, Hold,
+    self as endpoints, Approval, Connection, ConnectionChange, ConnectionRecord, ConnectionState, Connector, Deleted,
+    Hold,
 };
 use api::objects::{APPS, CONNECTION_STATES, CONNECTIONS};
 use api::receiver;
 use appspec::next_release::META_COMMIT;
 use rpc_server::Service;
 use rpc_server::serve::Call;
-use types::access::Role;
+use types::access::{Grant, Principal, Role};
 use types::app::App;
 use types::{ApiError, Code};
 
@@ -59,6 +60,7 @@ fn show(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
         webhook_url: origin + &receiver::WEBHOOK.fill(&[app.id.as_str()]),
         webhook_secret: opened.map(|record| record.webhook_secret),
         hold: hold(controller, &app, &record, &state)?,
+        connected_by: record.connector.map(|connector| connector.name),
         state,
         settings: record.settings,
     })
@@ -115,7 +117,11 @@ fn set(controller: &Controller, call: &Call, change: &ConnectionChange) -> Resul
         super::previews::check_ordinary(&app, "be connected to a repository")?;
         let old = CONNECTIONS.get(&controller.store, &[app.id.as_str()])?;
         let old = old.map(|row| connections::opened(controller, row.value)).transpose()?;
-        Ok((connections::put(controller, forge::configure(&app, old, change)?)?, app))
+        // Whoever chooses the repository chooses the file, so an earlier caller's permissions must not stay.
+        let Principal { name, grant, .. } = call.by().clone();
+        let apps = if grant.role == Role::ClusterAdmin { [].into() } else { grant.apps };
+        let connector = Some(Connector { name, grant: Grant { role: Role::AppAdmin, apps } });
+        Ok((connections::put(controller, ConnectionRecord { connector, ..forge::configure(&app, old, change)? })?, app))
     })?;
     connections::announce(controller, &app);
     show(controller, call)

@@ -1,5 +1,7 @@
 //! Endpoints for the previews of an app, and for their settings.
 
+use std::collections::BTreeMap;
+
 use api::controller::{self as endpoints, Deleted, PreviewBranch, PreviewSettingsChange, PreviewSummary, Previews};
 use api::keyring::Confidential;
 use api::objects::{BUILDS, CONNECTIONS, RELEASES, REPOSITORIES};
@@ -10,10 +12,11 @@ use rpc_server::Service;
 use rpc_server::serve::Call;
 use store_client::table::Row;
 use types::access::Role;
-use types::app::{App, Release};
+use types::app::{App, Map, Release};
+use types::compose::{META_EXTERNAL, META_PROJECT, META_SERVICE, home_of};
 use types::preview::{Preview, PreviewPhase, PreviewSettings};
 use types::route::RouteKind;
-use types::{ApiError, Fault};
+use types::{ApiError, AppId, Fault};
 
 use crate::changes::previews::{self as changes, route};
 use crate::endpoints::apps::change_app;
@@ -35,12 +38,26 @@ pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller
             changes::open(c, call.into(), &c.app(call.param(0))?.value.id, &body)
         })
         .on(&endpoints::PREVIEW_DELETE, |c, call, ()| end(c, call))
+        .on(&endpoints::PREVIEW_RESET, |c, call, ()| {
+            let (app, preview) = find(c, call)?;
+            changes::reset(c, call.into(), &app, &preview)
+        })
         .on(&endpoints::PREVIEW_BRANCHES, |c, call, ()| branches(c, call))
 }
 
 fn release(controller: &Controller, app: &App) -> Result<Option<Release>, ApiError> {
     let row = app.release.as_ref().map(|id| RELEASES.get(&controller.store, &[id.as_str()])).transpose()?;
-    Ok(row.flatten().map(|row| row.value).filter(|release| !release.artifacts.is_empty()))
+    let has_code = |release: &Release| {
+        !release.artifacts.is_empty() || (home_of(app).is_some() && release.meta.contains_key(META_COMMIT))
+    };
+    Ok(row.flatten().map(|row| row.value).filter(has_code))
+}
+
+fn url(controller: &Controller, app: &App) -> Result<Option<String>, ApiError> {
+    let all = app.preview.as_ref().map(|preview| routes::of_domain(&controller.store, &preview.host)).transpose()?;
+    let route = all.into_iter().flatten().find(|route| route.app().as_ref() == Some(&app.id));
+    let route = route.map(|route| certificates::show(&controller.store, route)).transpose()?;
+    Ok(route.map(|route| route.url(controller.http_port, controller.https_port)))
 }
 
 fn list(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
@@ -68,14 +85,17 @@ fn list(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
             PreviewPhase::Ready if preview.sleep.is_some() => "sleeping",
             PreviewPhase::Ready => "awake",
         };
-        let route =
-            routes::of_domain(store, &preview.host)?.into_iter().find(|route| route.app().as_ref() == Some(&app.id));
-        let route = route.map(|route| certificates::show(store, route)).transpose()?;
+        let mut urls = Map::new();
+        for service in previews::services(store, &app.id)? {
+            urls.extend(service.meta.get(META_SERVICE).cloned().zip(url(controller, &service)?));
+            preview.notes.extend(service.preview.into_iter().flat_map(|own| own.notes));
+        }
         Ok(PreviewSummary {
+            url: url(controller, &app)?.or_else(|| urls.get("web").or(urls.values().next()).cloned()),
+            urls,
             id: app.id,
             name: app.name,
             state: state.to_owned(),
-            url: route.map(|route| route.url(controller.http_port, controller.https_port)),
             commit: release.and_then(|mut release| release.meta.remove(META_COMMIT)),
             expires_at: WallTime::from_unix_millis(preview.expires_ms()).to_string(),
             preview,
@@ -89,7 +109,7 @@ fn list(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
     })
 }
 
-fn set(controller: &Controller, call: &Call, change: &PreviewSettingsChange) -> Result<Previews, ApiError> {
+pub(crate) fn set(controller: &Controller, call: &Call, change: &PreviewSettingsChange) -> Result<Previews, ApiError> {
     let password = change.password.filter(|is_on| *is_on).map(|_| os::entropy::secret()[..PASSWORD_DIGITS].to_owned());
     let parent = change_app(controller, call, |parent| {
         check_ordinary(parent, "have previews")?;
@@ -99,6 +119,11 @@ fn set(controller: &Controller, call: &Call, change: &PreviewSettingsChange) -> 
         let domain = change.domain.map(|domain| if domain.is_empty() { Ok(domain) } else { validate::domain(&domain) });
         let mut new = PreviewSettings {
             inherit: change.inherit.unwrap_or(old.inherit),
+            references: change
+                .references
+                .as_ref()
+                .map_or(Ok(old.references), |apps| references(controller, call, parent, apps))?,
+            service: change.service.unwrap_or_else(|| old.service.clone()),
             source: old.source.clone(),
             scrub: change.scrub.unwrap_or_else(|| old.scrub.clone()),
             seed: change.seed.unwrap_or(old.seed),
@@ -110,7 +135,9 @@ fn set(controller: &Controller, call: &Call, change: &PreviewSettingsChange) -> 
             cron: change.cron.unwrap_or(old.cron),
             alerts: change.alerts.unwrap_or(old.alerts),
         };
-        let named = change.source.clone().or_else(|| old.source.filter(|_| new.scrub != old.scrub).map(String::from));
+        let named = change.source.clone().or_else(|| {
+            old.source.filter(|_| (&new.scrub, &new.service) != (&old.scrub, &old.service)).map(String::from)
+        });
         match named.as_deref() {
             None => {}
             Some("") => new.source = None,
@@ -122,16 +149,42 @@ fn set(controller: &Controller, call: &Call, change: &PreviewSettingsChange) -> 
                 new.source = Some(source.id);
             }
         }
+        if home_of(parent).is_some() && new.service.is_empty() && !(new.scrub.is_empty() && new.seed.is_empty()) {
+            let error = ApiError::invalid(
+                "service",
+                "is required: the scrub and seed commands of a project run in one of its services",
+            );
+            return Err(error.hint("name it with --service"));
+        }
         core::check(&new)?;
         route::zone(controller, parent, &new)?;
         parent.previews = Some(Box::new(new));
         Ok(())
     })?;
-    for (app, _) in previews::of_app(&controller.store, &parent.id)? {
+    for (app, _) in previews::with_services(&controller.store, &parent.id)? {
         controller.writer.commit(call, || Ok((follow(controller, &parent, &app)?, ())))?;
     }
     announce(controller, &parent)?;
     Ok(Previews { password: password.map(Confidential), ..list(controller, call)? })
+}
+
+/// The apps that variables refer to. The caller must be able to see them.
+fn references(
+    controller: &Controller,
+    call: &Call,
+    parent: &App,
+    names: &Map,
+) -> Result<BTreeMap<String, AppId>, ApiError> {
+    if home_of(parent).is_some() && !names.is_empty() {
+        return Err(ApiError::invalid("references", "are for single apps")
+            .hint("a project has `url` under x-slipway.variables"));
+    }
+    let find = |(variable, name): (&String, &String)| {
+        let app = controller.app(name)?.value;
+        permissions::check(call.by(), Role::AppRead, &app, name)?;
+        Ok((variable.clone(), app.id))
+    };
+    names.iter().map(find).collect()
 }
 
 /// The change that applies the parent's current settings to an existing preview.
@@ -148,24 +201,33 @@ fn follow(controller: &Controller, parent: &App, app: &App) -> Result<Change, Ap
     if settings.password_sha256 != preview.settings.password_sha256 {
         for route in routes::of_app(&controller.store, &app)?.into_iter().filter(|route| route.kind == RouteKind::Http)
         {
-            change = routes::put(change, &app, &route::with_password(controller, route, &parent, &settings)?);
+            let model = preview.model.as_ref().map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
+            let model = model.as_ref().map_or(&parent, |row| &row.value);
+            change = routes::put(change, &app, &route::with_password(controller, route, model, &settings)?);
         }
     }
     Ok(previews::put(change, &previews::with(app, Preview { settings, ..preview })))
 }
 
-/// Refuse an app that is a preview, a Compose service or a part of the platform.
+/// Refuse an app that is a preview, a service whose code a project deploys, or a part of the platform.
 pub(super) fn check_ordinary(app: &App, action: &str) -> Result<(), ApiError> {
     let kind = match app {
         _ if app.preview.is_some() => "a preview",
         _ if app.is_system() || app.datastore().is_some() => "a part of the platform",
-        _ if app.meta.contains_key(types::compose::META_PROJECT) => "a service of a Compose project",
-        _ => return Ok(()),
+        _ if home_of(app).is_some() || app.meta.contains_key(META_EXTERNAL) => return Ok(()),
+        _ => {
+            let Some(project) = app.meta.get(META_PROJECT) else { return Ok(()) };
+            let error = Fault::Validation
+                .error(format!("app {} is a service of a Compose project, and cannot {action}", app.name));
+            return Err(error.hint(format!(
+                "the project {project} has one connection, and its previews and promotions have all services"
+            )));
+        }
     };
     Err(Fault::Validation.error(format!("app {} is {kind}, and cannot {action}", app.name)).hint("choose another app"))
 }
 
-fn turn_off(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
+pub(crate) fn turn_off(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
     let parent = change_app(controller, call, |parent| {
         parent.previews = None;
         Ok(())
@@ -189,12 +251,17 @@ fn announce(controller: &Controller, parent: &App) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// The preview that the path names.
+fn find(controller: &Controller, call: &Call) -> Result<(App, Preview), ApiError> {
+    let name = call.param(1);
+    let mut all = previews::of_app(&controller.store, &controller.app(call.param(0))?.value.id)?.into_iter();
+    let found = all.find(|(app, _)| app.name.as_str() == name || app.id.as_str() == name);
+    found.ok_or_else(|| ApiError::not_found("preview", name).hint("`slipway previews` lists them"))
+}
+
 fn end(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
     let parent = controller.app(call.param(0))?.value;
-    let name = call.param(1);
-    let mut all = previews::of_app(&controller.store, &parent.id)?.into_iter().map(|(app, _)| app);
-    let app = all.find(|app| app.name.as_str() == name || app.id.as_str() == name);
-    let app = app.ok_or_else(|| ApiError::not_found("preview", name).hint("`slipway previews` lists them"))?;
+    let app = find(controller, call)?.0;
     let deleted = changes::end(controller, call.into(), &app, "a user or the forge requested it")?;
     if call.header(endpoints::FOR_APP).is_none() {
         announce(controller, &parent)?;

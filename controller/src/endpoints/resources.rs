@@ -241,7 +241,8 @@ pub(crate) fn attach(controller: &Controller, call: &Call) -> Result<Resource, A
         let mut change = Change::new();
         for app in apps(controller, call, &[call.param(2).to_owned()])? {
             // It would be deleted with the preview.
-            if app.preview.is_some() && !resource.apps.contains(&app.id) {
+            let is_service = crate::records::previews::group_of(&app).is_some() && !resource.apps.is_empty();
+            if app.preview.is_some() && !is_service && !resource.apps.contains(&app.id) {
                 return Err(resources::datastores::not_for_previews());
             }
             change = resources::join(controller, change, &provider, &mut resource, &app)?;

@@ -53,6 +53,12 @@ fn check(controller: &Controller, apps: &BTreeMap<String, Row<App>>) -> Result<(
     let mut connected = BTreeMap::new();
     let mut outcome = Ok(());
     for (app, preview) in all {
+        if let Some(group) = &preview.group {
+            if !apps.contains_key(group.as_str()) {
+                outcome = outcome.and(end_if_due(controller, &app.id));
+            }
+            continue;
+        }
         let parent = &preview.parent;
         if preview.pull_request.is_some() && !connected.contains_key(parent) {
             connected.insert(parent, CONNECTIONS.get(&controller.store, &[parent.as_str()])?.is_some());
@@ -73,6 +79,9 @@ fn end_if_due(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     let Some(preview @ Preview { parent, .. }) = app.preview.as_deref() else { return Ok(()) };
     let is_connected = CONNECTIONS.get(store, &[parent.as_str()])?.is_some();
     let parent = find_app_by_id(store, parent)?.map(|row| row.value);
-    let reason = reason_to_end(preview, parent.as_ref(), is_connected, os::clock::wall().unix_millis());
+    let reason = match &preview.group {
+        Some(group) => find_app_by_id(store, group)?.is_none().then_some("its project's preview has ended"),
+        None => reason_to_end(preview, parent.as_ref(), is_connected, os::clock::wall().unix_millis()),
+    };
     reason.map_or(Ok(()), |reason| previews::end(controller, By::Platform, &app, reason).map(drop))
 }

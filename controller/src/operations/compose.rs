@@ -4,11 +4,15 @@
 //! written is not taken twice.
 
 pub(crate) mod accounts;
+mod copy;
 mod down;
 pub(crate) mod execute;
 mod homes;
+pub(crate) mod items;
 pub(crate) mod observe;
 mod progress;
+mod secrets;
+pub(crate) mod status;
 mod up;
 
 use std::time::Duration;

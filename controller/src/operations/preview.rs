@@ -1,6 +1,8 @@
 //! Prepares a new preview. Its record is its app.
 
 mod prepare;
+mod project;
+mod steps;
 
 use std::time::Duration;
 
@@ -33,7 +35,10 @@ impl Operation for Preparation {
     const TABLE: Table<App> = APPS;
 
     fn state(app: &App) -> State {
-        let is_preparing = app.preview.as_ref().is_some_and(|preview| preview.phase == PreviewPhase::Preparing);
+        let is_preparing = app
+            .preview
+            .as_ref()
+            .is_some_and(|preview| preview.phase == PreviewPhase::Preparing && preview.group.is_none());
         if is_preparing { State::Open } else { State::Idle }
     }
 
@@ -47,7 +52,7 @@ impl Operation for Preparation {
         let is_transient = error.retryable || matches!(error.code, Code::Unavailable | Code::StoreUnavailable);
         if !is_transient || os::clock::wall() > deadline(app) {
             log::warn!(app:% = app.id, error:% = error; "preview not prepared");
-            prepare::finish(controller, &app.id, PreviewPhase::Failed, Some(&error.message))?;
+            prepare::finish(controller, &app.id, PreviewPhase::Failed, &[error.message])?;
         }
         Ok(RETRY_INTERVAL)
     }

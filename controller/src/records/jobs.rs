@@ -94,3 +94,17 @@ pub(crate) fn known_type(release: &types::app::Release, text: &str) -> Result<Pr
         )),
     }
 }
+
+/// The request for a job that the platform runs once, on any host.
+pub(crate) fn request(uuid: &str, spec: types::job::JobSpec) -> types::cell::OneOff {
+    types::cell::OneOff {
+        id: types::cell::OneOff::request_id(uuid),
+        spec,
+        tags: [].into(),
+        wait_ms: u64::try_from(crate::limits::PLACEMENT_WAIT.as_millis()).unwrap_or(u64::MAX),
+        stop: None,
+        state: types::cell::OneOffState::Pending,
+        created_ms: os::clock::wall().unix_millis(),
+        part: None,
+    }
+}

@@ -14,8 +14,24 @@ use crate::records::change::{Change, json};
 use crate::records::index;
 use crate::records::lookup::{find_app_by_id, no_such_app};
 
-/// The previews of an app, by branch and pull request.
+/// The previews of an app, by branch and pull request. That of a project is listed once.
 pub(crate) fn of_app(store: &StoreClient, parent: &AppId) -> Result<Vec<(App, Preview)>, ApiError> {
+    Ok(with_services(store, parent)?.into_iter().filter(|(_, preview)| preview.group.is_none()).collect())
+}
+
+/// The services of a project's preview, and none for any other app.
+pub(crate) fn services(store: &StoreClient, group: &AppId) -> Result<Vec<App>, ApiError> {
+    let all = index::rows(store, &APPS, &PREVIEWS, group.as_str())?.into_iter().map(|row| row.value);
+    Ok(all.filter(|app| group_of(app) == Some(group)).collect())
+}
+
+/// The preview of a project that an app is a service of.
+pub(crate) fn group_of(app: &App) -> Option<&AppId> {
+    app.preview.as_ref()?.group.as_ref()
+}
+
+/// The previews of an app, and the services of those of a project.
+pub(crate) fn with_services(store: &StoreClient, parent: &AppId) -> Result<Vec<(App, Preview)>, ApiError> {
     let with_preview = |app: App| Some((*app.preview.clone().filter(|preview| preview.parent == *parent)?, app));
     let mut found = Vec::from_iter(
         index::rows(store, &APPS, &PREVIEWS, parent.as_str())?.into_iter().filter_map(|row| with_preview(row.value)),
@@ -28,7 +44,11 @@ pub(crate) fn of_app(store: &StoreClient, parent: &AppId) -> Result<Vec<(App, Pr
 /// admin cannot multiply those by the number of previews.
 pub(crate) fn siblings(store: &StoreClient, app: &App) -> Result<Vec<App>, ApiError> {
     let Some(preview) = &app.preview else { return Ok(Vec::new()) };
-    Ok(of_app(store, &preview.parent)?.into_iter().map(|(other, _)| other).filter(|other| other.id != app.id).collect())
+    Ok(with_services(store, &preview.parent)?
+        .into_iter()
+        .map(|(other, _)| other)
+        .filter(|other| other.id != app.id)
+        .collect())
 }
 
 /// The ids of an app and its [`siblings`].
@@ -60,9 +80,12 @@ pub(crate) fn put(change: Change, app: &App) -> Change {
     change.with(|txn| apps::put(txn, app)).tell(Some(&app.id), "app", app.id.as_str(), json(app))
 }
 
-/// The datastores of a preview.
+/// The datastores of a preview, with those of its services.
 pub(crate) fn datastores(store: &StoreClient, app: &AppId) -> Result<Vec<View>, ApiError> {
-    let links = LINKS.get(store, &[app.as_str()])?.map(|row| row.value).unwrap_or_default();
+    let mut links = std::collections::BTreeSet::new();
+    for id in services(store, app)?.iter().map(|service| &service.id).chain([app]) {
+        links.extend(LINKS.get(store, &[id.as_str()])?.map(|row| row.value).unwrap_or_default());
+    }
     let views = links.iter().filter_map(|id| api::datastore::view(store, id.as_str()).transpose());
     Ok(views.collect::<Result<Vec<_>, _>>()?.into_iter().filter(|view| view.wanted.temporary).collect())
 }

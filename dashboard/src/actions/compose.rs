@@ -1,16 +1,17 @@
 //! Deploys a pasted Compose file. It has no directory beside it, so keys that need local files are refused.
 
+use std::cell::RefCell;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use api::controller::{self as endpoints, PullPolicy, Whoami};
-use compose::{Converter, Findings, Memory, Options, Project};
+use api::controller::{self as endpoints, BuildResult, PullPolicy, Whoami};
+use compose::client::{self, BuildRequest, Deployment, Flags, Supplier};
+use compose::{Memory, MountKind, Options, Project};
 use image::Reference;
-use stdx::IntoTree as _;
-use types::compose::{ComposeEvent, ComposeProject, ComposeService};
-use types::{ApiError, Code, Fault};
+use rpc::Client;
+use types::{ApiError, AppName, ArtifactId, Code, Fault};
 
-use super::create::{interrupted, pull};
+use super::create::pull;
 use crate::core::form::Form;
 use crate::reply::{Outcome, Progress};
 use crate::request::{Request, optional};
@@ -22,58 +23,68 @@ const NEEDS_FILES: &str = "needs files from the project's directory";
 /// Held while a project is loaded, which may take most of the memory that the dashboard has.
 static LOADING: Mutex<()> = Mutex::new(());
 
-fn load(name: &str, file: &str, env: &str) -> Result<Project, ApiError> {
+fn load(name: &str, file: &str, env: &str) -> Result<(Project, client::Request), ApiError> {
     let files =
         [("compose.yaml", file), (".env", env)].map(|(name, text)| (Path::new(DIRECTORY).join(name), text.into()));
     let options = Options { working_directory: DIRECTORY.into(), name: Some(name.to_owned()), ..Options::default() };
-    compose::load(&Memory { files: files.into(), ..Memory::default() }, &options).map_err(|error| {
+    let source = Memory { files: files.into(), ..Memory::default() };
+    let project = compose::load(&source, &options).map_err(|error| {
         ApiError::new(Code::Validation, error.to_string())
             .hint(error.finding().hint.as_deref().unwrap_or("correct the file"))
-    })
+    })?;
+    convert(&source, &project).map(|request| (project, request))
 }
 
-fn convert_service(converter: &mut Converter<'_>) -> ComposeService {
-    let service = converter.service;
-    let mut spec = converter.settings();
+/// The request for the controller.
+fn convert(source: &Memory, project: &Project) -> Result<client::Request, ApiError> {
     let mut local = Vec::new();
-    for (index, mount) in service.volumes.iter().enumerate() {
-        let key = format!("volumes[{index}]");
-        let before = spec.volumes.len();
-        let is_bind = converter.mount(&key, mount, &mut spec).is_some();
-        local.extend((is_bind || spec.volumes[before..].iter().any(|volume| volume.has_files)).then_some(key));
+    for (name, service) in &project.services {
+        let binds =
+            service.volumes.iter().enumerate().filter(|(_, mount)| matches!(mount.kind, MountKind::Bind { .. }));
+        let keys = binds
+            .map(|(index, _)| format!("volumes[{index}]"))
+            .chain(service.build.as_ref().map(|_| "build".to_owned()));
+        local.extend(keys.map(|key| project.finding(&format!("services.{name}.{key}"), NEEDS_FILES).to_string()));
     }
-    for (index, reference) in service.secrets.iter().enumerate() {
-        match converter.project.secrets.get(&reference.source).filter(|secret| secret.file.is_none()) {
-            Some(secret) => {
-                _ = spec.secrets.insert(reference.target.clone(), secret.content.clone().unwrap_or_default())
-            }
-            None => local.push(format!("secrets[{index}]")),
-        }
+    if !local.is_empty() {
+        let hint = "use images and named volumes, or run `slipway compose up` in the project's directory";
+        return Err(ApiError::new(Code::Validation, local.join("\n")).hint(hint));
     }
-    local.extend(service.build.as_ref().map(|_| "build".to_owned()));
-    local.extend((0..service.configs.len()).map(|index| format!("configs[{index}]")));
-    for key in local {
-        converter.check(&key, Err::<(), _>(NEEDS_FILES));
-    }
-    spec
+    client::Request::new(source, project, &Flags::default())
 }
 
-/// The request for the controller, and the notes for the user.
-fn convert(project: &Project) -> Result<(ComposeProject, Vec<String>), ApiError> {
-    let mut findings = Findings::of(project);
-    let mut request =
-        ComposeProject { disabled: project.disabled_services.iter().cloned().into_set(), ..ComposeProject::default() };
-    for (name, service) in &project.services {
-        let spec = convert_service(&mut Converter { project, name, service, findings: &mut findings });
-        request.services.insert(name.clone(), spec);
+struct Browser<'a, 'b, 'c> {
+    request: &'a Request<'a>,
+    progress: RefCell<&'a mut Progress<'b, 'c>>,
+}
+
+impl Supplier for Browser<'_, '_, '_> {
+    type Error = ApiError;
+
+    fn controller(&self) -> &Client {
+        &self.request.api
     }
-    let Findings { refusals, notes } = findings.sorted();
-    if refusals.is_empty() {
-        return Ok((request, notes.iter().map(|note| format!("note: {note}")).collect()));
+
+    fn note(&self, line: &str) {
+        self.progress.borrow_mut().line(line);
     }
-    let hint = refusals.iter().find_map(|finding| finding.hint.as_deref());
-    let hint = hint.unwrap_or("use images and named volumes, or run `slipway compose up` in the project's directory");
-    Err(ApiError::new(Code::Validation, Vec::from_iter(refusals.iter().map(ToString::to_string)).join("\n")).hint(hint))
+
+    fn context(error: ApiError, text: String) -> ApiError {
+        ApiError { message: format!("{text}: {}", error.message), ..error }
+    }
+
+    fn pull(&self, app: &AppName, name: &Reference, policy: PullPolicy) -> Result<ArtifactId, ApiError> {
+        Ok(pull(self.request, app.as_str(), name, policy, &mut self.progress.borrow_mut())?.id)
+    }
+
+    fn build(&self, _: &BuildRequest<'_>) -> Result<BuildResult, ApiError> {
+        Err(ApiError::invalid("file", NEEDS_FILES))
+    }
+
+    fn tick(&self, _: &str) -> Result<(), ApiError> {
+        self.progress.borrow_mut().write("");
+        Ok(())
+    }
 }
 
 pub(super) fn up(request: &Request<'_>, form: &Form, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {
@@ -82,53 +93,31 @@ pub(super) fn up(request: &Request<'_>, form: &Form, progress: &mut Progress<'_,
         return Err(Fault::RoleTooSmall
             .error(format!("a new project needs a role for all apps, and {user} is limited to some")));
     }
-    let (name, (mut body, notes)) = {
+    let (project, body) = {
         let _turn = LOADING.lock().unwrap_or_else(PoisonError::into_inner);
-        let project = load(form.required("name")?, form.required("file")?, form.raw("env"))?;
-        (project.name.clone(), convert(&project)?)
+        load(form.required("name")?, form.required("file")?, form.raw("env"))?
     };
-    let name = name.as_str();
+    let name = project.name.as_str();
     if optional(request.api.call(&endpoints::COMPOSE, &[name], &()))?.is_some_and(|services| !services.is_empty()) {
         let error = ApiError::new(Code::Conflict, format!("the project {name} exists already"));
         return Err(error.hint("choose another name, or update it with `slipway compose up`"));
     }
-    let plan = request.api.call(&endpoints::COMPOSE_PLAN, &[name], &body)?;
-    notes.iter().chain(plan.services.iter().flat_map(|change| &change.notes)).for_each(|note| progress.line(note));
-    let api = request.api.clone().timeout(None);
-    // The controller ends a round with the images that it needs. Each round supplies at least one.
-    'rounds: for _ in 0..=body.services.len() {
-        for event in api.lines(&endpoints::COMPOSE_UP, &[name], &[], &body)? {
-            match event? {
-                ComposeEvent::Progress { text, .. } if text.is_empty() => _ = progress.write(""),
-                ComposeEvent::Progress { service, text } => progress.line(&format!("{service}: {text}")),
-                ComposeEvent::Done(_) => {
-                    return Ok(Outcome::Go(format!("Deployed {name}"), format!("/?search={name}")));
-                }
-                ComposeEvent::Files(_) => return Err(ApiError::invalid("file", NEEDS_FILES)),
-                ComposeEvent::Images(orders) => {
-                    for (service, spec) in &mut body.services {
-                        let Some(order) = orders.get(service) else { continue };
-                        let image =
-                            Reference::parse(&spec.image).map_err(|error| ApiError::invalid("image", error.rule))?;
-                        spec.artifact =
-                            Some(pull(request, order.app.as_str(), &image, PullPolicy::Missing, progress)?.id);
-                    }
-                    continue 'rounds;
-                }
-            }
-        }
-        break;
-    }
-    Err(interrupted())
+    let supplier = &Browser { request, progress: progress.into() };
+    let mut deployment = Deployment { supplier, name, project: &project, request: body };
+    let plan = deployment.plan(&[])?;
+    let notes = deployment.request.notes.iter().map(|note| format!("note: {note}"));
+    notes.chain(plan.services.iter().flat_map(|change| change.notes.clone())).for_each(|note| supplier.note(&note));
+    deployment.apply(&plan)?;
+    Ok(Outcome::Go(format!("Deployed {name}"), format!("/?search={name}")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(service: &str) -> Result<ComposeProject, ApiError> {
+    fn read(service: &str) -> Result<types::compose::ComposeProject, ApiError> {
         let file = format!("services:\n  web: {{{service}}}\nvolumes: {{data: {{}}}}\n");
-        Ok(convert(&load("shop", &file, "TAG=7")?)?.0)
+        Ok(load("shop", &file, "TAG=7")?.1.project)
     }
 
     #[test]

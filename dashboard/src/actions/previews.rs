@@ -16,6 +16,8 @@ pub(super) fn turn_on(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
     // Only an admin of the source may name it, and the form does not show one that the user cannot see.
     let shown = old.source_name.as_ref().map_or("", |name| name.as_str());
     let change = PreviewSettingsChange {
+        references: None,
+        service: None,
         inherit: Some(form.list("inherit").into_iter().into_set()),
         source: text("fork").filter(|name| name != shown),
         scrub: text("scrub"),

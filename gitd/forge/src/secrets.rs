@@ -33,6 +33,7 @@ pub fn configure(
         approved: [].into(),
         paused_by: None,
         resumes: 0,
+        connector: None,
     });
     let mut new = settings::apply(&old, change)?;
     if new.settings.url != old.settings.url || change.known_hosts.as_ref().is_some_and(|keys| keys.trim().is_empty()) {

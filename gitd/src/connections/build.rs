@@ -4,12 +4,13 @@ use api::controller::{self as endpoints, Baseline, NewPreview, Repository};
 use api::phases::Phases;
 use builder::cancel::Cancel;
 use builder::{Changes, Goal, Output};
-use forge::Ending;
 use forge::messages::{BRANCH, Fetch, Since, Target, Tip};
+use forge::{Deployed, Ending};
 use os::clock;
 use rpc::Client;
+use stdx::IntoTree as _;
 use types::app::App;
-use types::route::RouteKind;
+use types::compose::{ComposeStatus, home_of};
 use types::{ApiError, AppId, Code, Fault};
 
 use super::job::{Jobs, Pack, Unwatched};
@@ -49,7 +50,7 @@ impl Build {
         let ending = self.attempt(jobs).unwrap_or_else(|error| ending(&error, &error.message));
         let app = self.app(jobs.receiver).ok().flatten();
         log::info!(app:% = self.parent.name, commit = self.tip.commit, ending:? = ending; "build of a connected repository ended");
-        (self.target, ending, app.map(|app| (app.name.clone(), url(jobs.receiver, &app))))
+        (self.target, ending, app.map(|app| addresses(jobs.receiver, app)))
     }
 
     /// The app that the commit is for, if it exists.
@@ -93,7 +94,10 @@ impl Build {
     fn attempt(&self, jobs: Jobs<'_>) -> Result<Ending, ApiError> {
         let receiver = jobs.receiver;
         let since = if self.is_forced { None } else { self.since(receiver)? };
-        if matches!(&since, Some(Since::Commit(running)) if *running == self.tip.commit) {
+        // Some services of a project may run a later commit, whose deployment failed.
+        if matches!(&since, Some(Since::Commit(running)) if *running == self.tip.commit)
+            && home_of(&self.parent).is_none()
+        {
             return Ok(Ending::Deployed);
         }
         let command = Command { verb: Verb::ReceivePack, app: self.parent.name.clone() };
@@ -188,10 +192,15 @@ fn ending(error: &ApiError, reason: &str) -> Ending {
     }
 }
 
-fn url(receiver: &Receiver, app: &App) -> Option<String> {
-    let controller = &receiver.builder.controller;
-    let https_port = controller.call(&endpoints::STATUS, &[], &()).ok()?.data.https_port;
-    let routes = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &()).ok()?;
-    let route = routes.iter().find(|route| route.kind == RouteKind::Http && !route.domain.contains('*'))?;
-    Some(route.url(receiver.options.http_port, https_port))
+/// The URL of an app, or those of a project's services.
+fn addresses(receiver: &Receiver, app: App) -> Deployed {
+    let services =
+        home_of(&app).and_then(|project| receiver.builder.controller.call(&endpoints::COMPOSE, &[project], &()).ok());
+    let url_of = |status: ComposeStatus| {
+        let address = status.addresses.into_iter().find(|address| address.url.starts_with("http"))?;
+        Some((status.service, address.url))
+    };
+    let urls = services.into_iter().flatten().filter_map(url_of).into_map();
+    let url = urls.get("web").or(urls.values().next()).cloned().or_else(|| receiver.builder.url_of(&app.id));
+    Deployed { app: app.name, url, urls }
 }

@@ -7,7 +7,7 @@ use types::{ApiError, Fault};
 pub(super) const ENTRIES_MAX: usize = 500_000;
 pub(super) const BYTES_MAX: u64 = 4 << 30;
 
-/// `app.json` and `heroku.yml` files in one repository.
+/// `app.json`, `heroku.yml` and Compose files in one repository.
 const MANIFESTS_MAX: usize = 2_000;
 
 /// Each submodule needs a fetch.
@@ -19,7 +19,7 @@ pub const LINE_BYTES_MAX: u64 = 4_096;
 /// A summary of a tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tree {
-    /// The paths of the `app.json` and `heroku.yml` files, which the pipeline reads outside the build job.
+    /// The paths of the `app.json`, `heroku.yml` and Compose files, which the pipeline reads outside the build job.
     pub manifests: Vec<String>,
     /// The commit of each submodule, by path.
     pub submodules: Map,
@@ -41,7 +41,9 @@ impl Tree {
             [_, "commit", id, _] => drop(self.submodules.insert(path.to_owned(), id.to_owned())),
             [_, "blob", _, size] => {
                 self.bytes = self.bytes.saturating_add(size.parse().unwrap_or(u64::MAX));
-                let is_manifest = |name: &str| [types::manifest::FILE, "heroku.yml"].contains(&name);
+                let is_manifest = |name: &str| {
+                    [types::manifest::FILE, "heroku.yml"].contains(&name) || types::compose::FILE_NAMES.contains(&name)
+                };
                 if path.rsplit('/').next().is_some_and(is_manifest) && self.manifests.len() < MANIFESTS_MAX
                     || is_manifest(path)
                 {

@@ -8,7 +8,7 @@ use rpc::endpoints;
 use types::AppName;
 use types::access::{Role, Token};
 use types::app::{App, Artifact, Autoscale, Deployment, Formation, Release, SshKey};
-use types::compose::{ComposeEvent, ComposePlan, ComposeProject, ComposeStatus};
+use types::compose::{ComposeEvent, ComposeExport, ComposePlan, ComposeProject, ComposeStatus};
 use types::network::{AppNetwork, NetworkPolicy};
 use types::provider::{Provider, Resource};
 use types::resource_operation::ResourceOperation;
@@ -66,7 +66,7 @@ pub use builds::{
 pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
 pub use connections::{
     Approval, Baseline, BotPolicy, Connection, ConnectionChange, ConnectionRecord, ConnectionSettings, ConnectionState,
-    FORGE_JOB_ARGS, FailedCommit, ForgeKind, Head, HeadStatus, Hold,
+    Connector, FORGE_JOB_ARGS, FailedCommit, ForgeKind, Head, HeadStatus, Hold,
 };
 pub use datastores::{DatastoreChange, DatastoreLogin, DatastoreRestore, DatastoreStatus, NewDatastore, Rows, Tool};
 pub use events::Event;
@@ -114,6 +114,9 @@ pub const FOR_KEY: &str = "Slipway-For-Key";
 /// The header with which the git receiver deploys a connected repository. It limits the request to `app-deploy` for the app of that id.
 pub const FOR_APP: &str = "Slipway-For-App";
 
+/// The header that gives a request with [`FOR_APP`] the permissions of whoever connected that app, up to `app-admin`.
+pub const AS_CONNECTOR: &str = "Slipway-As-Connector";
+
 /// The header with which root supplies a name for the audit log.
 pub const BY: &str = "Slipway-By";
 
@@ -140,6 +143,9 @@ endpoints! {
 
     /// List the services of a Compose project.
     COMPOSE: get "/compose/:project", Needs::Some(Role::AppRead), () => Vec<ComposeStatus>;
+    /// Describe the apps of a project as its file would, with the values of their variables. The query `apps` names further apps,
+    /// separated by commas.
+    COMPOSE_EXPORT: get "/compose/:project/export" ["apps"], Needs::Some(Role::AppDeploy), () => ComposeExport;
     /// Validate a Compose project and list its differences from the cluster. Nothing is changed.
     COMPOSE_PLAN: post "/compose/:project/plan", Needs::Some(Role::AppDeploy), ComposeProject => ComposePlan;
     /// Apply the differences of a Compose project, and stream the progress. It continues without the client. Changes other
@@ -654,6 +660,8 @@ endpoints! {
     PREVIEW_CREATE: post "/apps/:app/previews", Needs::App(Role::AppDeploy), NewPreview => App;
     /// End a preview, and delete its data. `:preview` is the name or id of its app.
     PREVIEW_DELETE: delete "/apps/:app/previews/:preview", Needs::App(Role::AppDeploy), () => Deleted;
+    /// Replace a preview with a new one that has the same name and repository, and no code yet.
+    PREVIEW_RESET: post "/apps/:app/previews/:preview/reset", Needs::App(Role::AppDeploy), () => App;
     /// List the git objects of the previews of pushed branches.
     PREVIEW_BRANCHES: get "/apps/:app/preview-branches", Needs::Cluster, () => Vec<PreviewBranch>;
     /// Compare the app with the one in the query `from`, before a promotion.

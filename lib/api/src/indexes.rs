@@ -35,9 +35,13 @@ pub const LARGE_EVENT_BYTES: usize = 4 << 10;
 /// An upload for more apps than this is found under [`NO_APP`].
 const UPLOAD_APPS_MAX: usize = 16;
 
-/// Previews by their parent.
+/// Previews by their parent, and by their group.
 pub const PREVIEWS: Index<App> = Index::new("objects/index/previews/", |app| {
-    Vec::from_iter(app.preview.as_ref().map(|preview| preview.parent.to_string()))
+    app.preview
+        .iter()
+        .flat_map(|preview| [&preview.parent].into_iter().chain(&preview.group))
+        .map(ToString::to_string)
+        .collect()
 });
 
 /// Apps by the [`project_key`] of their Compose project.

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use types::app::{
     App, Artifact, ArtifactKind, DESCRIPTION_BYTES_MAX, Image, Map, Port, ProcessSpec, ProcessVolume, Release, Stopping,
 };
+use types::code::with_code;
+pub use types::code::{META_COMMIT, META_DECLARED_CHECKS, META_IMAGE};
 use types::job::{CheckKind, HealthCheck, Resources};
 use types::listening::ranked_ports;
 use types::process::{Overrides, normal_path, volume_name};
@@ -17,17 +19,8 @@ use types::{ApiError, Fault, ProcessType};
 
 use api::controller::NewRelease;
 
-/// The metadata key for the name and the digest of the image that a release runs.
-pub const META_IMAGE: &str = "image";
-
-/// The metadata key for the commit that a release was built from.
-pub const META_COMMIT: &str = "git.commit";
-
 /// The metadata key of a promoted release, for the id of the app whose repository has its commit.
 pub const META_PROMOTED_FROM: &str = "git.promoted-from";
-
-/// The metadata key for the process types whose health checks came from `app.json`.
-pub const META_DECLARED_CHECKS: &str = "app-json.healthchecks";
 
 /// The process type whose command runs once per release, and which has no jobs of its own.
 const COMMAND_TYPE: &str = "release";
@@ -214,35 +207,7 @@ pub fn carry_over(processes: &mut Processes, current: &Release, before: Option<A
 /// Makes `new` run the artifacts of another app's release, which are of the kind `after`. The process types, their commands and the
 /// health checks of `app.json` come with the code. All other settings stay. `before` is the kind of artifact that the app runs.
 pub fn promote(new: &mut NewRelease, before: Option<ArtifactKind>, source: &Release, after: ArtifactKind) {
-    let is_same_kind = before.is_none_or(|before| before == after);
-    let declared = [&new.meta, &source.meta].map(|meta| meta.get(META_DECLARED_CHECKS).cloned().unwrap_or_default());
-    let mut own = std::mem::take(&mut new.processes);
-    for (kind, theirs) in &source.processes {
-        let ports = Vec::from_iter(theirs.ports.iter().map(|port| Port { host_port: None, ..port.clone() }));
-        let is_set_by_hand =
-            own.get(kind).is_some_and(|spec| !spec.overrides.is_empty() || !theirs.overrides.is_empty());
-        let mut spec = own.remove(kind).unwrap_or_else(|| ProcessSpec {
-            volumes: theirs.volumes.clone(),
-            check: theirs.check.clone(),
-            ..ProcessSpec::default()
-        });
-        if !is_set_by_hand || !is_same_kind || (before.is_none() && spec.overrides.is_empty()) {
-            spec.args.clone_from(&theirs.args);
-            spec.overrides.clone_from(&theirs.overrides);
-        }
-        if spec.ports.is_empty() || !is_same_kind {
-            spec.ports = ports;
-            spec.init = spec.init.filter(|_| is_same_kind).or(theirs.init);
-            spec.image_check = spec.image_check.filter(|_| is_same_kind).or(theirs.image_check);
-        } else if declared.iter().flat_map(|kinds| kinds.split(',')).any(|name| name == kind.as_str()) {
-            spec.ports[0].check = ports.into_iter().next().and_then(|port| port.check);
-        }
-        new.processes.insert(kind.clone(), spec);
-    }
-    // A user added these, not the code.
-    let is_added =
-        |spec: &ProcessSpec| !spec.overrides.is_empty() || (spec.args.is_empty() && after == ArtifactKind::Image);
-    new.processes.extend(own.into_iter().filter(|(_, spec)| is_same_kind && is_added(spec)));
+    new.processes = with_code((std::mem::take(&mut new.processes), &new.meta), before, source, after);
     new.artifacts = source.artifacts.iter().map(ToString::to_string).collect();
     new.meta.clone_from(&source.meta);
     if new.meta.contains_key(META_COMMIT) {

@@ -16,7 +16,7 @@ impl Guarded for App {
     }
 
     fn parents(&self) -> [Option<&AppId>; 2] {
-        [self.preview.as_ref().map(|preview| &preview.parent), None]
+        self.preview.as_ref().map_or([None; 2], |preview| [Some(&preview.parent), preview.group.as_ref()])
     }
 
     fn role_max(&self) -> Option<Role> {

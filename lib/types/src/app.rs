@@ -117,7 +117,10 @@ impl App {
     /// The app whose build cache, images and registry logins this preview uses.
     #[must_use]
     pub fn trusting_parent(&self) -> Option<&AppId> {
-        self.preview.as_ref().filter(|preview| !preview.is_untrusted).map(|preview| &preview.parent)
+        self.preview
+            .as_ref()
+            .filter(|preview| !preview.is_untrusted)
+            .map(|preview| preview.model.as_ref().unwrap_or(&preview.parent))
     }
 
     /// All tags that hosts must have to run a process type of a release.

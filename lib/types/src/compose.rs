@@ -1,6 +1,9 @@
 //! Compose projects: the request that deploys one, its plan, and the metadata that ties its apps together.
 //!
-//! A project has no record of its own. It consists of the apps whose metadata names it, one for each service.
+//! A project has no record of its own. It consists of the apps whose metadata names it: one for each service, and the project's own
+//! app if it has secrets, a repository or previews.
+
+mod settings;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -9,15 +12,59 @@ use alloc::vec::Vec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::app::{ImageHealthcheck, Map, Stopping};
+pub use self::settings::*;
+use crate::app::{App, ImageHealthcheck, Map, Stopping};
 use crate::id::{AppName, ArtifactId, Digest, HostId, ReleaseId};
 use crate::job::Resources;
+
+/// The names of a Compose file, in the order of preference.
+pub const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// The metadata key of an app with the name of its project.
 pub const META_PROJECT: &str = "compose.project";
 
 /// The metadata key of an app, and of its releases, with the name of its service.
 pub const META_SERVICE: &str = "compose.service";
+
+/// The value of [`META_SERVICE`] for the project's own app. No service can have this name.
+pub const HOME: &str = "(project)";
+
+/// The metadata key of an app with the name of its project's environment.
+pub const META_ENVIRONMENT: &str = "compose.environment";
+
+/// The metadata key of an app whose code the file does not deploy.
+pub const META_EXTERNAL: &str = "compose.external";
+
+/// The metadata key of a release with the names of the variables that the file sets, separated by spaces.
+pub const META_VARIABLES: &str = "compose.variables";
+
+/// The metadata key of a release with the digest of the build of its code.
+pub const META_BUILD: &str = "compose.build";
+
+/// The metadata key of a release with a build's settings, if the result is to be a release with process types.
+pub const META_BUILDS_RELEASE: &str = "compose.builds-release";
+
+/// The prefix of the metadata keys of such a result with the defaults of variables. An empty value stands for a random one.
+pub const META_DEFAULT: &str = "compose.default.";
+
+/// The config variable of a project's own app with the environment that its repository deploys.
+pub const ENVIRONMENT: &str = "SLIPWAY_ENVIRONMENT";
+
+/// The project whose own app this is.
+#[must_use]
+pub fn home_of(app: &App) -> Option<&String> {
+    app.meta.get(META_PROJECT).filter(|_| app.meta.get(META_SERVICE).is_some_and(|service| service == HOME))
+}
+
+/// The text that stands for a [`ProjectVariable`] in a request.
+#[must_use]
+pub fn reference(name: &str) -> String {
+    alloc::format!("${{{{{name}}}}}")
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 /// The metadata key of an app with the host names that its jobs resolve: `NAME=SERVICE`, separated by spaces. `SERVICE` is a name in
 /// service discovery, or `leader.` and such a name.
@@ -34,6 +81,7 @@ pub fn hosts(meta: &Map) -> impl Iterator<Item = (&str, &str)> {
 /// The desired state of a Compose project.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 pub struct ComposeProject {
     /// The services, by name.
     pub services: BTreeMap<String, ComposeService>,
@@ -43,6 +91,36 @@ pub struct ComposeProject {
     pub managed: BTreeSet<String>,
     /// Whether to remove the apps of services that the files do not define. Otherwise they keep running.
     pub remove_orphans: bool,
+    /// Whether removed services and datastores go to the trash although they have data.
+    #[serde(skip_serializing_if = "is_default")]
+    pub deletes_data: bool,
+    /// Whether existing apps may become those of services.
+    #[serde(skip_serializing_if = "is_default")]
+    pub adopts: bool,
+    /// Whether a managed resource gets the data of the service that it replaces.
+    #[serde(skip_serializing_if = "is_default")]
+    pub copies_data: bool,
+    /// The variables that the controller resolves. `${{NAME}}` stands for one in variables, commands, secrets and build settings.
+    #[serde(skip_serializing_if = "is_default")]
+    pub variables: BTreeMap<String, ProjectVariable>,
+    /// The output of the commands of those variables.
+    #[serde(skip_serializing_if = "is_default")]
+    pub values: Map,
+    /// The settings of previews.
+    #[serde(skip_serializing_if = "is_default")]
+    pub previews: Option<ProjectPreviews>,
+    /// The name of the environment that the project is.
+    #[serde(skip_serializing_if = "is_default")]
+    pub environment: String,
+    /// Another project whose code all services get, so that nothing is built.
+    #[serde(skip_serializing_if = "is_default")]
+    pub promotes: Option<String>,
+    /// The metadata of the commit that the files are from. The project's own app records it at the end.
+    #[serde(skip_serializing_if = "is_default")]
+    pub revision: Map,
+    /// The id of a plan. The request is refused if it would have another.
+    #[serde(skip_serializing_if = "is_default")]
+    pub expects: Option<String>,
 }
 
 /// One service of a Compose project.
@@ -53,6 +131,9 @@ pub struct ComposeService {
     pub image: String,
     /// The stored image, or the result of the build. Absent while the client has yet to pull or build it.
     pub artifact: Option<ArtifactId>,
+    /// A release whose code it runs: the result of an ordinary app's build, or that of another app.
+    #[serde(skip_serializing_if = "is_default")]
+    pub release: Option<ReleaseId>,
     /// The build of the image.
     pub build: Option<ComposeBuild>,
     /// The entry point, instead of the image's.
@@ -102,6 +183,27 @@ pub struct ComposeService {
     pub init: bool,
     /// The stop signal and the grace period.
     pub stopping: Stopping,
+    /// The settings of its app.
+    #[serde(skip_serializing_if = "is_default")]
+    pub settings: ServiceSettings,
+}
+
+impl ComposeService {
+    /// The texts in which a [`reference`] is replaced. The first are encrypted in a release, and the others are not.
+    pub fn texts(&mut self) -> [Vec<&mut String>; 2] {
+        let mut sealed = Vec::from_iter(self.environment.values_mut().chain(self.secrets.values_mut()));
+        sealed.extend(
+            self.build.iter_mut().flat_map(|build| build.settings.values_mut().chain(build.secrets.values_mut())),
+        );
+        let mut plain = Vec::from_iter(self.command.iter_mut().chain(&mut self.entrypoint).flatten());
+        plain.extend(&mut self.healthcheck.test);
+        plain.extend(self.settings.tasks.values_mut().flat_map(|task| &mut task.command));
+        for process in self.settings.processes.values_mut() {
+            sealed.extend(process.env.iter_mut().flat_map(Map::values_mut));
+            plain.extend(process.command.iter_mut().chain(&mut process.entrypoint).chain(&mut process.args).flatten());
+        }
+        [sealed, plain]
+    }
 }
 
 /// The build of a service's image.
@@ -148,6 +250,9 @@ pub struct ComposeVolume {
     /// Whether the client has files that the volume starts with.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub has_files: bool,
+    /// Its copy on another host.
+    #[serde(skip_serializing_if = "is_default")]
+    pub standby: Option<VolumeStandby>,
     /// The mount path.
     pub path: String,
     /// Whether writes are forbidden.
@@ -186,6 +291,8 @@ pub struct ComposePlan {
     pub project: String,
     /// The services, each after those that it depends on.
     pub services: Vec<ComposeChange>,
+    /// A digest of the request and of the state that it was compared with, for `expects`.
+    pub id: String,
 }
 
 /// The change to one service.
@@ -206,6 +313,12 @@ pub struct ComposeChange {
     /// Whether the service is, or will be, a managed resource, so that it needs no image.
     #[serde(default)]
     pub managed: bool,
+    /// The settings of the file that a command has changed since they were applied. They are changed back.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub drift: Vec<String>,
+    /// The data that goes to the trash.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deletes: Vec<String>,
 }
 
 /// The kind of a service's change.
@@ -255,6 +368,9 @@ pub struct ComposeImageOrder {
     /// For a build, an undeployed release whose config variables are the build's settings and secrets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseId>,
+    /// For the build of an ordinary app, a digest of its inputs. Services with the same one can share the result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
 }
 
 /// A volume whose first files the client must upload.
@@ -304,4 +420,14 @@ pub struct ComposeAddress {
     pub url: String,
     /// The port of the service that it leads to.
     pub target: u16,
+}
+
+/// Apps as the parts of a Compose file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ComposeExport {
+    /// The services, with the values of their variables.
+    pub project: ComposeProject,
+    /// The settings that it lacks.
+    pub notes: Vec<String>,
 }

@@ -15,6 +15,7 @@ extern crate alloc;
 
 pub mod access;
 pub mod app;
+pub mod code;
 pub mod compose;
 pub mod condition;
 pub mod dotenv;

@@ -17,8 +17,14 @@ pub const META_TEMPORARY: &str = "slipway-temporary";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PreviewSettings {
-    /// The names of the config variables that previews inherit.
+    /// The config variables that previews inherit: `NAME`, or `NAME=OTHER` for the value of another.
     pub inherit: BTreeSet<String>,
+    /// Variables with the URL of another app's preview of the same branch, or else of that app.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub references: BTreeMap<String, AppId>,
+    /// For a project, the service in which `scrub` and `seed` run.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub service: String,
     /// The app whose datastores and volumes are forked. If absent, they start empty.
     pub source: Option<AppId>,
     /// A shell command that runs on forked data, in the source's release, before any code of the preview.
@@ -45,6 +51,8 @@ impl Default for PreviewSettings {
     fn default() -> PreviewSettings {
         PreviewSettings {
             inherit: BTreeSet::new(),
+            references: BTreeMap::new(),
+            service: String::new(),
             source: None,
             scrub: String::new(),
             seed: String::new(),
@@ -88,6 +96,12 @@ pub struct Preview {
     /// Present while it sleeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sleep: Option<PreviewSleep>,
+    /// For a service of a project's preview, the preview of the project's own app. It sleeps, wakes and ends with that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<AppId>,
+    /// For such a service, its app in the project, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<AppId>,
 }
 
 impl Preview {

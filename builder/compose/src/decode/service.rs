@@ -49,6 +49,7 @@ impl Decoder<'_, '_> {
             stop_signal: field.string("stop_signal"),
             stop_grace_period: field.read("stop_grace_period", Field::duration)?,
             profiles: distinct_texts(field, "profiles"),
+            settings: crate::extension::read(field)?,
         };
         if service.image.is_none() && service.build.is_none() && field.get("provider").is_none() {
             return Err(field.error("the service has neither `image` nor `build`"));

@@ -40,7 +40,7 @@ pub(crate) const ROOT: &[Key] = &[
     Key("secrets", Named(&Object(SECRET)), InUse),
     Key("configs", Named(&Object(CONFIG)), InUse),
     Key("models", Opaque, Ignored("the platform does not run models")),
-    Key("x-slipway", Object(&[Key("copy", TEXTS, Honoured)]), Honoured),
+    Key("x-slipway", Opaque, Honoured),
 ];
 
 pub(super) const INCLUDE: Shape = List(&Either(
@@ -305,7 +305,7 @@ pub(crate) const VOLUME: &[Key] = &[
     Key("external", EXTERNAL, Honoured),
     Key("labels", Opaque, LABELS),
     Key("name", Text, Honoured),
-    Key("x-slipway", Object(&[Key("from", Text, Honoured)]), Honoured),
+    Key("x-slipway", Opaque, Honoured),
 ];
 
 pub(crate) const SECRET: &[Key] = &[

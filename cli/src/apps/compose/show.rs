@@ -6,30 +6,13 @@ use types::compose::{ComposeAction, ComposePlan, ComposeStatus};
 use crate::support::context::Context;
 use crate::support::term::{self, Format};
 
-fn word(action: ComposeAction) -> &'static str {
-    match action {
-        ComposeAction::Create => "create",
-        ComposeAction::Deploy => "deploy",
-        ComposeAction::Update => "update",
-        ComposeAction::Unchanged => "unchanged",
-        ComposeAction::Orphan => "orphan",
-        ComposeAction::Stop => "stop",
-        ComposeAction::Remove => "remove",
-    }
+pub(super) fn plan(plan: &ComposePlan, print: fn(&str)) {
+    compose::client::describe(plan).iter().for_each(|line| print(line));
 }
 
-/// One line for each service. The notes of an unchanged one were shown when it was deployed.
-pub(super) fn plan(plan: &ComposePlan, print: fn(&str)) {
-    let width = plan.services.iter().map(|change| change.service.len()).max().unwrap_or(0);
-    print(&format!("Project {}", plan.project));
-    for change in &plan.services {
-        let changes =
-            if change.changes.is_empty() { String::new() } else { format!(": {}", change.changes.join(", ")) };
-        print(&format!("  {:width$}  {} {}{changes}", change.service, word(change.action), change.app));
-        for note in change.notes.iter().filter(|_| change.action != ComposeAction::Unchanged) {
-            print(&format!("  {:width$}    {note}", ""));
-        }
-    }
+/// Whether a plan changes anything.
+pub(super) fn has_changes(plan: &ComposePlan) -> bool {
+    plan.services.iter().any(|change| !matches!(change.action, ComposeAction::Unchanged | ComposeAction::Orphan))
 }
 
 pub(super) fn preview(context: &Context, changes: &ComposePlan) -> Result<()> {
@@ -38,6 +21,12 @@ pub(super) fn preview(context: &Context, changes: &ComposePlan) -> Result<()> {
     }
     plan(changes, term::out);
     term::note("this was a dry run: nothing was changed");
+    if !changes.id.is_empty() && has_changes(changes) {
+        term::note(&format!(
+            "to apply this plan and no other, repeat the command with --expect {} in place of --dry-run",
+            changes.id
+        ));
+    }
     Ok(())
 }
 

@@ -6,11 +6,11 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use compose::dockerignore::{Rules, Verdict};
 use types::app::Map;
 use types::stack::{APP_DIR_SETTING, BUILD_COMMAND, BUILD_CONTEXT, BUILDER, DOCKERFILE};
 
 use super::files::{File, Selection};
-use crate::support::dockerignore::{Rules, Verdict};
 
 /// The files that the builder reads besides the Dockerfile and the context.
 const SETTINGS_FILES: [&str; 4] = [".dockerignore", ".gitattributes", "Procfile", "app.json"];

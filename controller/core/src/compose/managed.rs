@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use types::ApiError;
 use types::app::Map;
-use types::compose::ComposeService;
+use types::compose::{ComposeService, DatastoreSettings};
 use types::datastore::Kind;
 use types::provider::Resource;
 use types::stack::PostgresServer;
@@ -25,9 +25,26 @@ pub struct NewDatabase {
     pub version: Option<u32>,
     /// Whether PostgreSQL offers PostGIS.
     pub postgis: bool,
+    /// Its plan.
+    pub plan: Option<String>,
+    /// The locale of PostgreSQL.
+    pub locale: Option<String>,
+    /// The scheme of PostgreSQL's URLs.
+    pub scheme: Option<String>,
 }
 
 impl NewDatabase {
+    pub(super) fn new(kind: Kind, settings: DatastoreSettings) -> NewDatabase {
+        let DatastoreSettings { alias, plan, version, locale, postgis, scheme, .. } = settings;
+        NewDatabase { kind, alias, version, postgis: postgis.unwrap_or(false), plan, locale, scheme }
+    }
+
+    /// The variable with its URL, by which an app tells its datastores apart.
+    #[must_use]
+    pub fn variable(&self) -> String {
+        format!("{}_URL", self.alias.as_deref().unwrap_or(self.kind.engine().variable_prefix))
+    }
+
     /// The resource that matches a service's image.
     pub(super) fn of(name: &str, service: &ComposeService) -> Result<NewDatabase, ApiError> {
         let last = service.image.split('@').next().and_then(|image| image.rsplit('/').next()).unwrap_or_default();
@@ -39,28 +56,30 @@ impl NewDatabase {
             "mysql" | "mariadb" => Some(Kind::Mysql),
             _ => None,
         };
-        let kind = kind.ok_or_else(|| {
+        let settings = service.settings.managed.clone().unwrap_or_default();
+        let kind = settings.engine.or(kind).ok_or_else(|| {
             ApiError::invalid(
                 "managed",
                 &format!("names {name}, which does not run the image postgres, redis, mysql or mariadb"),
             )
-            .hint("leave that service out of --managed")
+            .hint("leave that service out of --managed, or name its `engine` under x-slipway.managed")
         })?;
         let major = tag.split(['.', '-']).next().and_then(|major| major.parse().ok());
         let version = major.filter(|major| kind == Kind::Postgres && PostgresServer::MAJORS.contains(major));
-        Ok(NewDatabase { kind, alias: None, version, postgis: repository == "postgis" })
+        let postgis = settings.postgis.unwrap_or(repository == "postgis");
+        Ok(NewDatabase { version: settings.version.or(version), postgis, ..NewDatabase::new(kind, settings) })
     }
 }
 
 /// The credentials of a resource.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Login {
-    user: String,
-    password: String,
+    pub(super) user: String,
+    pub(super) password: String,
     /// The name in service discovery, with `leader.`.
     pub(super) service: String,
     port: String,
-    database: String,
+    pub(super) database: String,
 }
 
 impl Login {

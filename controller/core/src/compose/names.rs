@@ -6,9 +6,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use stdx::IntoTree as _;
-use types::app::App;
-use types::compose::{ComposeProject, ComposeService, META_PROJECT, META_SERVICE};
+use types::app::{App, Map};
+use types::compose::{ComposeProject, ComposeService, HOME, META_PROJECT, META_SERVICE};
 use types::{ApiError, AppName, Code, Fault};
+
+use super::state::{Cluster, META_APP};
 
 /// Most services of a project. Each is linked to the others, and an app has at most 64 links.
 const SERVICES_MAX: usize = 50;
@@ -21,7 +23,7 @@ const HOST_BYTES_MAX: usize = 253;
 /// # Errors
 /// If that is not a valid name.
 pub fn app_name(project: &str, service: &str) -> Result<AppName, ApiError> {
-    let joined = format!("{project}-{service}").to_ascii_lowercase();
+    let joined = format!("{project}-{}", if service == HOME { "" } else { service }).to_ascii_lowercase();
     let name = Vec::from_iter(joined.split(['-', '_', '.']).filter(|word| !word.is_empty())).join("-");
     AppName::parse(&name).map_err(|error| {
         let text =
@@ -35,12 +37,56 @@ pub fn app_name(project: &str, service: &str) -> Result<AppName, ApiError> {
 pub fn is_member<'a>(project: &str, app: &'a App) -> Option<&'a String> {
     let service =
         app.meta.get(META_SERVICE).filter(|_| app.meta.get(META_PROJECT).is_some_and(|own| own == project))?;
-    let name = app_name(project, service).ok()?;
+    let name = app.meta.get(META_APP).map_or_else(|| app_name(project, service).ok(), |name| name.parse().ok())?;
     (app.name == name || *app.service_prefix() == name).then_some(service)
 }
 
+/// The metadata that makes an app of this name a member.
+#[must_use]
+pub fn membership(project: &str, service: &str, app: &AppName) -> Map {
+    let is_usual = app_name(project, service).is_ok_and(|usual| usual == *app);
+    let entries = [(META_PROJECT, project), (META_SERVICE, service)].into_iter();
+    entries
+        .chain((!is_usual).then_some((META_APP, app.as_str())))
+        .map(|(key, value)| (key.into(), value.into()))
+        .into_map()
+}
+
+/// The name of a project's own app, if it is created now.
+///
+/// # Errors
+/// If that is not a valid name.
+pub fn home_name(project: &str, cluster: &Cluster) -> Result<AppName, ApiError> {
+    app_name(project, if cluster.is_name_taken { "project" } else { HOME })
+}
+
+impl Cluster {
+    /// The name that the app of a service has or gets.
+    ///
+    /// # Errors
+    /// If that is not a valid name, or the file names another app than the service has.
+    pub fn app_name(&self, name: &str, project: &ComposeProject, service: &str) -> Result<AppName, ApiError> {
+        let chosen = project.services.get(service).and_then(|spec| spec.settings.app.as_ref());
+        match (self.members.get(service).map(|member| &member.app), chosen, self.home()) {
+            (Some(app), Some(chosen), _) if app.name != *chosen && app.service_prefix() != chosen => {
+                let error =
+                    ApiError::new(Code::Conflict, format!("service {service} is the app {}, not {chosen}", app.name));
+                Err(error.hint("give the service another name, or remove `app` from its x-slipway"))
+            }
+            (Some(app), ..) => Ok(app.name.clone()),
+            (None, _, Some(home)) if home.app.preview.is_some() => Ok(crate::preview::service_name(&home.app, service)),
+            (None, Some(chosen), _) => Ok(chosen.clone()),
+            (None, None, _) => app_name(name, service),
+        }
+    }
+}
+
 /// Check the names and references of a project. Returns its services, each after those that it depends on.
-pub(super) fn order<'a>(name: &str, project: &'a ComposeProject) -> Result<Vec<&'a String>, ApiError> {
+pub(super) fn order<'a>(
+    name: &str,
+    project: &'a ComposeProject,
+    cluster: &Cluster,
+) -> Result<Vec<&'a String>, ApiError> {
     let services = &project.services;
     if services.len() > SERVICES_MAX {
         return Err(ApiError::new(Code::OverLimit, format!("the project has more than {SERVICES_MAX} services"))
@@ -48,7 +94,10 @@ pub(super) fn order<'a>(name: &str, project: &'a ComposeProject) -> Result<Vec<&
     }
     let mut apps = BTreeMap::new();
     for (service, spec) in services {
-        let app = app_name(name, service)?;
+        if service == HOME || app_name("a", service).is_ok_and(|app| app.as_str() == "a") {
+            return Err(ApiError::invalid("services", &format!("has the invalid name {service:.80}")));
+        }
+        let app = cluster.app_name(name, project, service)?;
         if let Some(other) = apps.insert(app.clone(), service) {
             let error = Fault::NameTaken.error(format!("services {other} and {service} would both be the app {app}"));
             return Err(error.hint("rename one of them"));

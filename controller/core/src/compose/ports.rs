@@ -26,11 +26,11 @@ pub(super) const NOT_HTTP: &[u16] = &[
 const UNUSED_PORT: u16 = 8080;
 
 /// The time that a service has to answer on its HTTP port or to pass its own check, which covers the migrations of a first start.
-const START_MS: u64 = 300_000;
+pub(super) const START_MS: u64 = 300_000;
 
 /// The time for which a job that has no check gets no connections while its port is closed: a port of the file, a port of the image, which a
 /// worker never opens, and no port at all.
-const DECLARED_PORT_WAIT_MS: u64 = 60_000;
+pub(super) const DECLARED_PORT_WAIT_MS: u64 = 60_000;
 const IMAGE_PORT_WAIT_MS: u64 = 15_000;
 const NO_PORT_WAIT_MS: u64 = 1_000;
 
@@ -100,6 +100,12 @@ impl Address {
         has_successor && !project.services.iter().any(|(name, other)| name != service && has_public(other))
     }
 
+    /// Whether a TCP route to a port of an app is one of its addresses.
+    #[must_use]
+    pub fn has_tcp(app: &App, port: u16) -> bool {
+        Address::published(app).iter().any(|address| matches!(address, Address::Tcp { target, .. } if *target == port))
+    }
+
     /// Record that the app has this route. The record must be written together with the route.
     pub fn add_to(self, app: &mut App) {
         Address::record(app, &(&Address::published(app) | &[self].into()));
@@ -139,6 +145,7 @@ pub(super) fn addresses(service: &ComposeService, app: &str, notes: &mut Vec<Str
                 "is bound to a loopback address and gets no route; to add one: slipway route add DOMAIN --app {app}"
             ),
             (true, false, _) => "is bound to a loopback address and gets no route".into(),
+            (false, true, _) if service.settings.url == Some(false) => "is taken to be HTTP".into(),
             (false, true, _) => "is taken to be HTTP and gets the app's URL".into(),
             (false, false, Some(port)) => {
                 format!("gets a public TCP route, on port {port} if that is free and your role may choose it")
@@ -149,13 +156,23 @@ pub(super) fn addresses(service: &ComposeService, app: &str, notes: &mut Vec<Str
         let tcp = Address::Tcp { target: *target, published: published.unwrap_or(0) };
         addresses.extend((!is_private).then_some(if http == Some(*target) { Address::Url } else { tcp }));
     }
+    match service.settings.url {
+        Some(true) => addresses.insert(Address::Url),
+        Some(false) => addresses.remove(&Address::Url),
+        None => false,
+    };
     addresses
+}
+
+/// The main port that the file gives a service.
+pub(super) fn declared(service: &ComposeService) -> Option<u16> {
+    http_port(service).or(service.ports.first()).map(|port| port.target).or(service.expose.first().copied())
 }
 
 /// The port of the service in discovery, with its check, and whether that check is optional.
 pub(super) fn checked_port(service: &ComposeService, image: Option<&Image>) -> (Port, bool) {
     let http = http_port(service);
-    let declared = http.or(service.ports.first()).map(|port| port.target).or(service.expose.first().copied());
+    let declared = declared(service);
     let of_image = image.and_then(|image| image.ports.first().copied());
     let tcp = |start_timeout_ms| HealthCheck { start_timeout_ms, ..HealthCheck::new(CheckKind::Tcp) };
     let (check, is_optional) = match command_check(&service.healthcheck, image) {
@@ -170,7 +187,7 @@ pub(super) fn checked_port(service: &ComposeService, image: Option<&Image>) -> (
 }
 
 /// The service's `healthcheck` over that of its image. The start timeout is the time after which Docker would call it unhealthy.
-fn command_check(own: &ImageHealthcheck, image: Option<&Image>) -> Option<HealthCheck> {
+pub(super) fn command_check(own: &ImageHealthcheck, image: Option<&Image>) -> Option<HealthCheck> {
     let inherited = image.and_then(|image| image.healthcheck.clone()).unwrap_or_default();
     let test = if own.test.is_empty() { &inherited.test } else { &own.test };
     let args = match test.split_first()? {

@@ -2,29 +2,45 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use types::access::Role;
 use types::app::Map;
 use types::compose::{ComposeChange, ComposeFilesOrder};
 use types::{ProcessType, ResourceId};
 
+use super::items::Item;
 use super::managed::NewDatabase;
 use super::ports::Address;
 use super::state::Settings;
 use super::target::Target;
+use super::variables::Secrets;
 
 /// One transaction on the app of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Create the app with this metadata.
     Create(Map),
+    /// Make an existing app that of the service, with this metadata.
+    Adopt(Map),
+    /// Change the release of the project's own app.
+    Store(Secrets),
+    /// Fail, because nobody has set these variables of the project's own app.
+    Require(Vec<String>),
     /// Have the client pull or build the image.
     Image,
     /// Have the client upload the first files of a volume.
     Fill(ComposeFilesOrder),
     /// Change the app's settings.
     Configure(Settings),
+    /// Give the app a setting of the file.
+    Set(Item),
+    /// Take away a setting that the file has stopped naming.
+    Unset(Item),
+    /// Start the job that copies the service's data to its managed resource.
+    Copy,
     /// Add a route.
     Publish(Address),
     /// Remove a route.
@@ -50,6 +66,7 @@ pub enum Step {
 #[expect(missing_docs, reason = "the table of the module has them side by side")]
 pub enum Phase {
     Create,
+    Provision,
     Image,
     Prepare,
     Fill,
@@ -57,6 +74,20 @@ pub enum Phase {
     Start,
     Finish,
     Retire,
+    Withdraw,
+    Publish,
+    Settle,
+}
+
+/// The inputs of a service's build.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BuildOrder {
+    /// A digest of the files and of the variables that decide the result.
+    pub digest: String,
+    /// The variables of the release that passes the settings to the build.
+    pub env: Map,
+    /// Its metadata.
+    pub meta: Map,
 }
 
 /// The outstanding work of a project.
@@ -81,6 +112,10 @@ pub struct ServicePlan {
     pub is_late: bool,
     /// Whether its jobs must exit before any service starts, because another takes over its volume.
     pub hands_over: bool,
+    /// The build that the service waits for.
+    pub order: Option<BuildOrder>,
+    /// A step that is taken once no service has another.
+    pub after_all: Option<Step>,
 }
 
 /// The action that a run takes next.
@@ -108,10 +143,38 @@ pub enum Next<'a> {
 }
 
 impl Step {
-    /// Whether it starts work that may fail later. A run takes such a step once for each service.
+    /// Whether it starts work that may fail later. A run takes such a step once.
     #[must_use]
     pub fn is_attempt(&self) -> bool {
-        matches!(self, Step::Deploy(_) | Step::Provision(_) | Step::Deprovision(_))
+        matches!(self, Step::Deploy(_) | Step::Provision(_) | Step::Deprovision(_) | Step::Copy)
+    }
+
+    /// The role that it needs for the service's app.
+    #[must_use]
+    pub fn role(&self) -> Role {
+        match self {
+            Step::Image | Step::Fill(_) | Step::Deploy(_) | Step::Scale(_) | Step::Store(_) | Step::Require(_) => {
+                Role::AppDeploy
+            }
+            Step::Set(item) | Step::Unset(item)
+                if matches!(item, Item::Task(..) | Item::Autoscale(..) | Item::Idle(..)) =>
+            {
+                Role::AppDeploy
+            }
+            Step::Configure(settings) if settings.is_bookkeeping() => Role::AppDeploy,
+            _ => Role::AppAdmin,
+        }
+    }
+
+    /// The name under which a run remembers that attempt.
+    #[must_use]
+    pub fn attempt(&self, service: &str) -> Option<String> {
+        match self {
+            Step::Provision(database) => Some(format!("{service} {}", database.variable())),
+            Step::Deprovision(id) => Some(format!("{service} {id}")),
+            Step::Copy => Some(format!("{service} copy")),
+            _ => self.is_attempt().then(|| service.into()),
+        }
     }
 }
 
@@ -122,7 +185,7 @@ impl ServicePlan {
 }
 
 impl Plan {
-    /// Choose the next action. `tried` are the services for which this run has made its attempt.
+    /// Choose the next action. `tried` are the attempts that this run has made.
     #[must_use]
     pub fn next(&self, tried: &BTreeSet<String>) -> Next<'_> {
         let take = |phase| self.services.iter().find_map(|service| Some(Next::Take(service, service.first(phase)?)));
@@ -134,14 +197,32 @@ impl Plan {
             })
         };
         take(Phase::Create)
+            .or_else(|| self.provision(tried))
             .or_else(|| (!images.is_empty()).then_some(Next::Images(images)))
             .or_else(|| take(Phase::Prepare))
             .or_else(fill)
             .or_else(|| self.hand_over())
             .or_else(|| self.start(tried))
-            .or_else(|| take(Phase::Finish))
-            .or_else(|| take(Phase::Retire))
+            .or_else(|| {
+                [Phase::Finish, Phase::Retire, Phase::Withdraw, Phase::Publish, Phase::Settle]
+                    .into_iter()
+                    .find_map(take)
+            })
+            .or_else(|| self.services.iter().find_map(|service| Some(Next::Take(service, service.after_all.as_ref()?))))
             .unwrap_or(Next::Done)
+    }
+
+    fn provision(&self, tried: &BTreeSet<String>) -> Option<Next<'_>> {
+        let mut outcome = None;
+        for (service, step) in self.services.iter().filter_map(|one| Some((one, one.first(Phase::Provision)?))) {
+            let name = service.change.service.as_str();
+            match step.attempt(name).is_some_and(|attempt| tried.contains(&attempt)) {
+                _ if service.is_busy => outcome = Some(Next::Wait),
+                true => _ = outcome.get_or_insert(Next::Fail { failed: [name].into(), skipped: Vec::new() }),
+                false => return Some(Next::Take(service, step)),
+            }
+        }
+        outcome
     }
 
     fn hand_over(&self) -> Option<Next<'_>> {
@@ -166,7 +247,7 @@ impl Plan {
                 _ if service.is_busy => pending.push(name),
                 None if service.is_late => failed.push(name),
                 None => {}
-                Some(step) if step.is_attempt() && tried.contains(name) => failed.push(name),
+                Some(step) if step.attempt(name).is_some_and(|attempt| tried.contains(&attempt)) => failed.push(name),
                 Some(_) if is_blocked => skipped.push(name),
                 Some(_) if service.after.keys().any(|other| pending.contains(&other.as_str())) => pending.push(name),
                 Some(step) => return Some(Next::Take(service, step)),

@@ -7,8 +7,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use types::app::{App, Image, Map, ProcessSpec, Release};
+use types::compose::{DatastoreSettings, HOME, META_ENVIRONMENT};
+use types::preview::Preview;
 use types::provider::Resource;
-use types::{AppId, ArtifactId, HostId, ProcessType, VolumeName};
+use types::{AppId, ArtifactId, HostId, ProcessType, ReleaseId, ResourceId, VolumeName};
+
+use super::items::Item;
 
 /// The key of an app with the job count of the file.
 pub(super) const META_REPLICAS: &str = "compose.replicas";
@@ -22,15 +26,24 @@ pub(super) const META_STOPPED: &str = "compose.stopped";
 /// The key of an app with the named volumes that it has mounted: `DOCKER_NAME=VOLUME` and `:KEY=VOLUME`, separated by spaces.
 pub(super) const META_VOLUMES: &str = "compose.volumes";
 
+/// The key of an app with the name by which it is a member, if that is not `PROJECT-SERVICE`.
+pub(super) const META_APP: &str = "compose.app";
+/// The key of an app with the last release that matched the file.
+pub(super) const META_APPLIED: &str = "compose.applied";
+/// The key of an app with the settings that the file owns. See `owned`.
+pub(super) const META_OWNED: &str = "compose.owned";
+/// The key of an app whose managed resource has yet to get the service's data.
+pub(super) const META_COPY: &str = "compose.copy";
+
 /// The process types of a service that serves HTTP, of one that runs once, and of any other.
 pub(super) const WEB: &str = "web";
 pub(super) const ONE_SHOT: &str = "release";
 pub(super) const MAIN: &str = "main";
 
-/// Whether a process type is that of a service that keeps running, as opposed to a build or a one-off job.
+/// Whether a release's job of this process type keeps running, as opposed to a one-off job.
 #[must_use]
 pub fn is_long_running(kind: &ProcessType) -> bool {
-    [WEB, MAIN].contains(&kind.as_str())
+    ![ONE_SHOT, "run", "scrub", "copy"].contains(&kind.as_str()) && !kind.as_str().starts_with("task-")
 }
 
 /// The state of a project.
@@ -46,6 +59,44 @@ pub struct Cluster {
     pub homes: BTreeMap<VolumeName, HostId>,
     /// The volumes that are recorded, and have no directory yet.
     pub blank: BTreeSet<VolumeName>,
+    /// The releases whose code the request names.
+    pub codes: BTreeMap<ReleaseId, Release>,
+    /// The public URL that each service of the request has or will have.
+    pub urls: Map,
+    /// The settings of the apps' managed resources.
+    pub datastores: BTreeMap<ResourceId, DatastoreSettings>,
+    /// Whether an app that is not the project's own has the project's name.
+    pub is_name_taken: bool,
+}
+
+impl Cluster {
+    /// The project's own app.
+    #[must_use]
+    pub fn home(&self) -> Option<&Member> {
+        self.members.get(HOME)
+    }
+
+    /// The state of the preview that the project is.
+    #[must_use]
+    pub fn preview(&self) -> Option<&Preview> {
+        self.home()?.app.preview.as_deref()
+    }
+
+    /// The apps of the services.
+    pub fn services(&self) -> impl Iterator<Item = (&String, &Member)> {
+        self.members.iter().filter(|(service, _)| *service != HOME)
+    }
+}
+
+/// The state of the job that copies a service's data to its managed resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DataCopy {
+    /// It has not ended.
+    Running,
+    /// It has succeeded.
+    Done,
+    /// It has failed for this reason.
+    Failed(String),
 }
 
 /// The app of a service.
@@ -69,20 +120,69 @@ pub struct Member {
     pub volumes: BTreeSet<String>,
     /// Its resources, with the values of their variables.
     pub resources: Vec<Resource>,
+    /// Its routes, tasks and other settings outside its release.
+    pub items: Vec<Item>,
+    /// The last release that matched the file, if it is not the current one.
+    pub applied: Option<Release>,
+    /// The copy of its data, once that has begun.
+    pub copy: Option<DataCopy>,
+    /// Whether it is not in the project yet, and has its own URL. `None` for a member.
+    pub stranger: Option<bool>,
 }
 
 impl Member {
+    /// An app that has nothing yet.
+    #[must_use]
+    pub fn new(app: App) -> Member {
+        Member {
+            app,
+            release: None,
+            counts: BTreeMap::new(),
+            is_busy: false,
+            is_late: false,
+            has_jobs: false,
+            links: BTreeSet::new(),
+            volumes: BTreeSet::new(),
+            resources: Vec::new(),
+            items: Vec::new(),
+            applied: None,
+            copy: None,
+            stranger: None,
+        }
+    }
+
+    /// The id of the last release that matched the file.
+    #[must_use]
+    pub fn applied_id(&self) -> Option<&String> {
+        self.app.meta.get(META_APPLIED)
+    }
+
+    /// Whether its managed resource has yet to get its data.
+    #[must_use]
+    pub fn awaits_copy(&self) -> bool {
+        self.app.meta.contains_key(META_COPY)
+    }
+
+    /// Whether it is an ordinary app, whose release has no settings of a container.
+    #[must_use]
+    pub fn is_native(&self) -> bool {
+        self.release.as_ref().is_some_and(|release| release.processes.values().all(|spec| spec.container.is_none()))
+    }
+
     /// The process type that runs the service.
     #[must_use]
     pub fn process(&self) -> Option<(&ProcessType, &ProcessSpec)> {
         let processes = &self.release.as_ref()?.processes;
-        [WEB, MAIN, ONE_SHOT].into_iter().find_map(|name| processes.iter().find(|(kind, _)| kind.as_str() == name))
+        let named = |name| processes.iter().find(|(kind, _)| kind.as_str() == name);
+        let other = || processes.iter().find(|(kind, _)| kind.as_str() != ONE_SHOT || !self.is_native());
+        named(WEB).or_else(|| named(MAIN)).or_else(other)
     }
 
     /// The desired number of the service's jobs.
     #[must_use]
     pub fn jobs(&self) -> u32 {
-        self.process().and_then(|(kind, _)| self.counts.get(kind)).copied().unwrap_or(0)
+        let kinds = self.release.iter().flat_map(|release| release.processes.keys());
+        kinds.filter_map(|kind| self.counts.get(kind)).sum()
     }
 
     /// Its process type, if that is scaled to zero when idle and starts again on a request.
@@ -143,15 +243,12 @@ impl Settings {
         }
     }
 
-    /// Whether it only records a job count, dependencies, a stop or the names of volumes.
+    /// Whether it only records what the file has said.
     #[must_use]
     pub fn is_bookkeeping(&self) -> bool {
-        self.link.is_empty()
-            && self.unlink.is_empty()
-            && self
-                .meta
-                .keys()
-                .all(|key| [META_REPLICAS, META_DEPENDS_ON, META_STOPPED, META_VOLUMES].contains(&key.as_str()))
+        let records =
+            [META_REPLICAS, META_DEPENDS_ON, META_STOPPED, META_VOLUMES, META_APPLIED, META_OWNED, META_ENVIRONMENT];
+        self.link.is_empty() && self.unlink.is_empty() && self.meta.keys().all(|key| records.contains(&key.as_str()))
     }
 
     /// Change an app and its links.

@@ -8,48 +8,56 @@ use alloc::vec::Vec;
 
 use stdx::IntoTree as _;
 use types::app::Map;
-use types::compose::{ComposeAction, ComposeChange, ComposeProject, META_HOSTS, META_PROJECT, META_SERVICE};
+use types::compose::{
+    Builder, ComposeAction, ComposeChange, ComposeProject, HOME, META_ENVIRONMENT, META_EXTERNAL, META_HOSTS,
+};
 use types::{ApiError, AppName};
 
-use super::managed::{Login, NewDatabase, Replacement};
-use super::names;
+use super::datastores::{Databases, databases};
+use super::items::{self, Item};
+use super::managed::Login;
+use super::owned::Owned;
 use super::ports::{self, Address, META_PUBLISHED};
 use super::proxy;
 use super::schedule::{Phase, Plan, ServicePlan, Step};
 use super::sharing::{self, Targets};
 use super::state::{
-    Cluster, META_DEPENDS_ON, META_MANAGED, META_REPLICAS, META_STOPPED, META_VOLUMES, Member, Settings,
+    Cluster, META_APPLIED, META_COPY, META_DEPENDS_ON, META_MANAGED, META_OWNED, META_REPLICAS, META_STOPPED,
+    META_VOLUMES, Member, Settings,
 };
 use super::target::{Inputs, META_AFTER, Target};
+use super::variables::{self, Resolved, Secrets};
 use super::volume_names::VolumeNames;
-
-/// The services that are managed resources.
-type Databases<'a> = BTreeMap<&'a str, NewDatabase>;
+use super::{drift, names};
 
 /// Plan the changes that make the apps in `cluster` match a project.
 ///
 /// # Errors
 /// If the project cannot be mapped to apps.
-pub fn plan(name: &str, project: &ComposeProject, cluster: &Cluster) -> Result<Plan, ApiError> {
-    let mut order = names::order(name, project)?;
+pub fn plan(name: &str, written: &ComposeProject, cluster: &Cluster) -> Result<Plan, ApiError> {
+    let resolved = &variables::resolve(written, cluster)?;
+    let project = &resolved.project;
+    let mut order = names::order(name, project, cluster)?;
     let databases = databases(project, cluster)?;
     // Any service may use them, with or without `depends_on`.
     order.sort_by_key(|service| !databases.contains_key(service.as_str()));
-    let mut plan = Plan::default();
+    let mut plan = Plan { services: Vec::from_iter(home(name, resolved, cluster)?) };
     let mut targets = Targets::new();
     let volumes = &VolumeNames::of(name, project, cluster);
+    let are_built_with = project.services.iter().any(|(service, spec)| {
+        spec.build.is_some()
+            && (spec.settings.builder.is_some() || variables::sources(resolved, service).next().is_some())
+    });
     for service in order {
-        let inputs = Inputs { name, project, cluster, service, volumes };
-        let app =
-            inputs.member().map_or_else(|| names::app_name(name, service), |member| Ok(member.app.name.clone()))?;
-        let mut own = ServicePlan::new(service, app, inputs.member());
-        if inputs.member().is_none() {
-            let meta = [(META_PROJECT, name), (META_SERVICE, service), (META_PUBLISHED, "url")];
-            own.steps.push((Phase::Create, Step::Create(meta.map(|(key, value)| (key.into(), value.into())).into())));
-        }
+        let inputs = Inputs { name, project, cluster, service, volumes, written };
+        let mut own = ServicePlan::new(service, cluster.app_name(name, project, service)?, inputs.member());
+        own.join(name, project, cluster);
         match databases.get(service.as_str()) {
-            Some(database) => own.replace(inputs, database),
-            None => drop(targets.insert(service, own.run(inputs, &databases, &plan)?)),
+            Some(database) => own.replace(inputs, database, are_built_with),
+            None => {
+                let target = own.run(inputs, (&databases, resolved), &plan);
+                targets.insert(service, target.map_err(|error| of_service(service, error))?);
+            }
         }
         own.classify();
         plan.services.push(own);
@@ -66,7 +74,7 @@ pub fn plan(name: &str, project: &ComposeProject, cluster: &Cluster) -> Result<P
         }
     }
     let is_orphan = |service: &String| !project.services.contains_key(service) && !project.disabled.contains(service);
-    for (service, member) in cluster.members.iter().filter(|(service, _)| is_orphan(service)) {
+    for (service, member) in cluster.services().filter(|(service, _)| is_orphan(service)) {
         let mut own = ServicePlan::new(service, member.app.name.clone(), Some(member));
         if let Some((volume, successor)) = own.hand_over(cluster, &targets) {
             if !project.remove_orphans {
@@ -76,7 +84,13 @@ pub fn plan(name: &str, project: &ComposeProject, cluster: &Cluster) -> Result<P
             own.unpublish(member, Phase::Handover);
         }
         if project.remove_orphans {
-            own.retire(member, member.holds_data());
+            own.set_items(Some(member), Vec::new(), &mut Owned::default())?;
+            own.steps.retain(
+                |(_, step)| !matches!(step, Step::Unset(item) if !matches!(item, Item::Route(_) | Item::Task(..))),
+            );
+            own.change.changes.clear();
+            let is_deleted = project.deletes_data && !is_shared(member, project, cluster, &targets);
+            own.retire(member, member.holds_data() && !is_deleted);
         } else if member.jobs() > 0 || !member.holds_data() {
             own.change.action = ComposeAction::Orphan;
             own.change.notes.push("is not in the files, and stays as it is; --remove-orphans removes it".into());
@@ -88,61 +102,78 @@ pub fn plan(name: &str, project: &ComposeProject, cluster: &Cluster) -> Result<P
     Ok(plan)
 }
 
+/// An error about one service, unless it names that already.
+fn of_service(service: &str, error: ApiError) -> ApiError {
+    match error.message.contains(&format!("service {service}")) {
+        true => error,
+        false => ApiError { message: format!("service {service}: {}", error.message), ..error },
+    }
+}
+
+/// Whether a service of the files uses a volume or a resource of an app.
+fn is_shared(member: &Member, project: &ComposeProject, cluster: &Cluster, targets: &Targets<'_>) -> bool {
+    let id = &member.app.id;
+    let mut containers = targets.values().filter_map(|target| target.spec.container.as_ref());
+    let mut users = cluster.services().filter(|(service, _)| project.services.contains_key(*service));
+    containers.any(|container| container.volume_owners.values().any(|owner| owner == id))
+        || users.any(|(_, user)| user.resources.iter().any(|resource| resource.apps.first() == Some(id)))
+}
+
+/// The steps of the project's own app, if it has or needs one.
+fn home(name: &str, resolved: &Resolved, cluster: &Cluster) -> Result<Option<ServicePlan>, ApiError> {
+    let (project, member) = (&resolved.project, cluster.home());
+    if member.is_none() && !variables::needs_home(project) {
+        return Ok(None);
+    }
+    let app = member.map_or_else(|| names::home_name(name, cluster), |home| Ok(home.app.name.clone()))?;
+    let mut own = ServicePlan::new(HOME, app, member);
+    own.join(name, project, cluster);
+    let names = resolved.secrets.values.keys().chain(resolved.secrets.generated.keys());
+    let names = Vec::from_iter(names.map(String::as_str)).join(" ");
+    if !names.is_empty() {
+        own.add(Phase::Create, Step::Store(resolved.secrets.clone()), &format!("secrets {names:.200}"));
+    }
+    let missing = resolved.missing.join(", ");
+    if cluster.preview().is_some() {
+        own.change.notes.extend(
+            (!missing.is_empty()).then(|| format!("warning: previews do not inherit {missing}, which stays empty")),
+        );
+    } else {
+        if !missing.is_empty() {
+            own.change.notes.push(format!("warning: needs {missing}, which is not set"));
+            own.add(Phase::Create, Step::Require(resolved.missing.clone()), "");
+        }
+        let mut owned = Owned::default();
+        own.set_items(
+            member,
+            Vec::from_iter(project.previews.clone().map(|one| Item::Previews(Box::new(one)))),
+            &mut owned,
+        )?;
+        member.into_iter().for_each(|member| own.record(member, &owned, None));
+    }
+    member.into_iter().for_each(|member| own.unpublish(member, Phase::Prepare));
+    own.classify();
+    let recorded = member.and_then(|member| member.release.as_ref()).map(|release| &release.meta);
+    if !project.revision.is_empty() && recorded != Some(&project.revision) {
+        own.after_all = Some(Step::Store(Secrets { meta: Some(project.revision.clone()), ..Secrets::default() }));
+    }
+    Ok(Some(own))
+}
+
 /// Plan to stop the services of a project, or to remove their apps. A stopped app keeps the domains and variables that a user has added.
 #[must_use]
 pub fn down(cluster: &Cluster, removes: bool) -> Plan {
     let retire = |(service, member): (&String, &Member)| {
         let mut own = ServicePlan::new(service, member.app.name.clone(), Some(member));
         own.retire(member, !removes);
+        own.change.notes.extend((service == HOME).then(|| "has the project's secrets, connection and previews".into()));
         own
     };
-    let order = super::undo::stop_order(cluster).concat();
+    let mut order = super::undo::stop_order(cluster).concat();
+    order.retain(|service| removes || *service != HOME);
     Plan {
         services: order.into_iter().filter_map(|service| cluster.members.get_key_value(service)).map(retire).collect(),
     }
-}
-
-fn databases<'a>(project: &'a ComposeProject, cluster: &Cluster) -> Result<Databases<'a>, ApiError> {
-    if let Some(unknown) = project.managed.iter().find(|service| !project.services.contains_key(*service)) {
-        return Err(ApiError::invalid("managed", &format!("names the unknown service {unknown:.80}")));
-    }
-    let mut databases = Databases::new();
-    for (service, spec) in &project.services {
-        let existing = cluster.members.get(service).and_then(Member::database);
-        if existing.is_none() && !project.managed.contains(service) {
-            continue;
-        }
-        let mut new = NewDatabase::of(service, spec).and_then(|new| match existing {
-            Some((kind, _)) if kind != new.kind.as_str() => {
-                Err(ApiError::invalid("managed", &format!("service {service} is a managed {kind}")))
-            }
-            _ => Ok(new),
-        });
-        if let Some(member) = cluster.members.get(service).filter(|_| existing.is_some()) {
-            let hint = format!(
-                "to run its image instead, remove the resource that `slipway resource --app {}` lists",
-                member.app.name
-            );
-            new = new.map_err(|error| error.hint(hint));
-        }
-        let mut new = new?;
-        let mut others = cluster.members.values().filter_map(Member::database).map(|(kind, _)| kind);
-        if others.any(|kind| kind == new.kind.as_str()) || databases.values().any(|other| other.kind == new.kind) {
-            // An alias has no digits, so `db1` and `db2` become `DBB` and `DBC`.
-            let letter = |byte: u8| {
-                char::from(if byte.is_ascii_digit() {
-                    byte - b'0' + b'A'
-                } else if byte.is_ascii_alphabetic() {
-                    byte
-                } else {
-                    b'_'
-                })
-            };
-            new.alias = Some(service.to_ascii_uppercase().bytes().map(letter).collect::<String>() + "_DB");
-        }
-        databases.insert(service, new);
-    }
-    Ok(databases)
 }
 
 impl ServicePlan {
@@ -154,6 +185,8 @@ impl ServicePlan {
             changes: Vec::new(),
             notes: Vec::new(),
             managed: member.is_some_and(|member| member.database().is_some()),
+            drift: Vec::new(),
+            deletes: Vec::new(),
         };
         ServicePlan {
             change,
@@ -162,17 +195,49 @@ impl ServicePlan {
             is_busy: member.is_some_and(|member| member.is_busy),
             is_late: member.is_some_and(|member| member.is_late),
             hands_over: false,
+            order: None,
+            after_all: None,
         }
     }
 
-    fn add(&mut self, phase: Phase, step: Step, change: &str) {
+    /// Create or adopt the app.
+    fn join(&mut self, name: &str, project: &ComposeProject, cluster: &Cluster) {
+        let member = cluster.members.get(&self.change.service);
+        let known = member.map_or(&self.change.app, |member| member.app.service_prefix());
+        let mut meta = names::membership(name, &self.change.service, known);
+        let has_url = member.map_or(Some(cluster.preview().is_none()), |member| member.stranger);
+        meta.extend(has_url.map(|has_url| (META_PUBLISHED.into(), String::from(if has_url { "url" } else { "" }))));
+        let Some(member) = member else { return self.steps.push((Phase::Create, Step::Create(meta))) };
+        if member.stranger.is_some() {
+            self.add(Phase::Create, Step::Adopt(meta), "joins the project");
+        }
+        let mut settings = Settings::default();
+        settings.set(&member.app, META_ENVIRONMENT, project.environment.clone());
+        self.configure(Phase::Prepare, settings, "");
+    }
+
+    /// A setting is recorded before it is applied, and forgotten after it is reset, so that a run can be cut off in between.
+    fn record(&mut self, member: &Member, owned: &Owned, applied: Option<&types::ReleaseId>) {
+        let mut before = Settings::default();
+        before.set(&member.app, META_OWNED, Owned::of(Some(member)).with_keys_of(owned).text());
+        if before != Settings::default() {
+            let position = self.steps.iter().position(|(phase, _)| *phase != Phase::Create).unwrap_or(self.steps.len());
+            self.steps.insert(position, (Phase::Create, Step::Configure(before)));
+        }
+        let mut after = Settings::default();
+        after.set(&member.app, META_OWNED, owned.text());
+        applied.into_iter().for_each(|release| after.set(&member.app, META_APPLIED, release.to_string()));
+        self.configure(Phase::Settle, after, "");
+    }
+
+    pub(super) fn add(&mut self, phase: Phase, step: Step, change: &str) {
         self.steps.push((phase, step));
         if !change.is_empty() && !self.change.changes.iter().any(|known| known == change) {
             self.change.changes.push(change.into());
         }
     }
 
-    fn configure(&mut self, phase: Phase, settings: Settings, change: &str) {
+    pub(super) fn configure(&mut self, phase: Phase, settings: Settings, change: &str) {
         if settings != Settings::default() {
             self.add(phase, Step::Configure(settings), change);
         }
@@ -186,7 +251,7 @@ impl ServicePlan {
         let is_record =
             |(_, step): &(Phase, Step)| matches!(step, Step::Configure(settings) if settings.is_bookkeeping());
         self.change.action = match self.steps.first() {
-            Some((Phase::Create, _)) => ComposeAction::Create,
+            Some((_, Step::Create(_))) => ComposeAction::Create,
             _ if self.deploys() => ComposeAction::Deploy,
             _ if self.change.changes.is_empty() && self.steps.iter().all(is_record) => ComposeAction::Unchanged,
             _ => ComposeAction::Update,
@@ -198,7 +263,7 @@ impl ServicePlan {
         }
     }
 
-    fn stop(&mut self, phase: Phase, member: &Member) {
+    pub(super) fn stop(&mut self, phase: Phase, member: &Member) {
         if member.counts.values().any(|count| *count > 0) || member.is_on() {
             let kinds = member.counts.keys().chain(member.waking());
             self.add(phase, Step::Scale(kinds.map(|kind| (kind.clone(), 0)).into_map()), "");
@@ -228,6 +293,7 @@ impl ServicePlan {
         if !is_kept {
             self.change.action = ComposeAction::Remove;
             self.change.notes.extend(member.holds_data().then(|| format!("moves to the trash with {data}")));
+            self.change.deletes.extend(member.holds_data().then_some(data));
             return self.add(Phase::Retire, Step::Remove, "");
         }
         self.stop(Phase::Retire, member);
@@ -240,54 +306,31 @@ impl ServicePlan {
         self.change.notes.extend(member.holds_data().then(|| format!("the app is kept with {data}")));
     }
 
-    /// The steps of a service that is a managed resource.
-    fn replace(&mut self, inputs: Inputs<'_>, database: &NewDatabase) {
-        let kind = database.kind.as_str();
-        let own = inputs.own();
-        self.change.managed = true;
-        if let Some(member) = inputs.member() {
-            let mut settings = Settings::default();
-            settings.set(&member.app, META_MANAGED, kind.into());
-            self.configure(Phase::Prepare, settings, "");
-            self.unpublish(member, Phase::Prepare);
-            self.stop(Phase::Start, member);
-        }
-        if inputs.member().is_some_and(|member| member.database().is_some()) {
-            return;
-        }
-        self.add(Phase::Start, Step::Provision(database.clone()), &format!("managed {kind}"));
-        let engine = match (kind, database.version) {
-            ("postgres", None) => "postgres of the newest version".into(),
-            ("mysql", _) => "MariaDB".into(),
-            (_, version) => format!("{kind}{}", version.map(|major| format!(" {major}")).unwrap_or_default()),
-        };
-        let notes = [
-            (true, format!("is a managed {engine} instead of the image {}, under the same host names", own.image)),
-            (
-                own.files.is_some() || own.command.is_some(),
-                "its command and mounted files, such as init scripts, are not used".into(),
-            ),
-            (own.ports.iter().any(|port| !port.is_private), "its ports are not published".into()),
-            (
-                inputs.member().is_some_and(|member| !member.volumes.is_empty()),
-                "the resource starts empty: the data in the service's volumes is kept, but not copied".into(),
-            ),
-            (
-                inputs.member().is_some_and(|member| member.jobs() > 0),
-                "if a service fails with the resource, this one runs its image again".into(),
-            ),
-        ];
-        self.change.notes.extend(notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note));
-    }
-
     /// The steps of a service that runs its image. `earlier` has the services that it depends on.
-    fn run(&mut self, inputs: Inputs<'_>, databases: &Databases<'_>, earlier: &Plan) -> Result<Target, ApiError> {
+    fn run(
+        &mut self,
+        inputs: Inputs<'_>,
+        (databases, resolved): (&Databases<'_>, &Resolved),
+        earlier: &Plan,
+    ) -> Result<Target, ApiError> {
         let own = inputs.own();
         self.after = own.depends_on.iter().map(|(other, dependency)| (other.clone(), !dependency.optional)).into_map();
         let addresses = ports::addresses(own, self.change.app.as_str(), &mut self.change.notes);
         self.change.notes.extend(proxy::notes(inputs));
-        let (variables, secrets) = self.connect(inputs, databases);
-        let mut target = inputs.target(variables, secrets, &mut self.change.notes)?;
+        for name in resolved.exposed.get(inputs.service).into_iter().flatten() {
+            self.change
+                .notes
+                .push(format!("warning: a command has the value of {name}, where the role app-read can see it"));
+        }
+        let (mut variables, secrets) =
+            self.connect(inputs, databases, &Vec::from_iter(variables::sources(resolved, inputs.service)));
+        let mut owned = Owned::default();
+        self.provide(inputs, &mut variables, &mut owned)?;
+        let mut target = match own.settings.builder {
+            Some(_) => inputs.native_target((variables, secrets), &mut owned, &mut self.change.notes)?,
+            None => inputs.target(variables, secrets, &mut self.change.notes)?,
+        };
+        target.meta.remove(META_AFTER);
         let restarts = own.depends_on.iter().filter(|(_, dependency)| dependency.restart).map(|(other, _)| {
             let is_coming = earlier.services.iter().any(|plan| plan.change.service == *other && plan.deploys());
             let release = inputs.cluster.members.get(other).and_then(|member| member.app.release.as_ref());
@@ -295,14 +338,16 @@ impl ServicePlan {
         });
         let restarts = Vec::from_iter(restarts).join(" ");
         target.meta.extend((!restarts.is_empty()).then(|| (META_AFTER.into(), restarts)));
-        if target.artifact.is_none() {
+        if target.needs_code {
+            self.order.clone_from(&target.order);
             self.add(Phase::Image, Step::Image, "");
         }
         inputs.uploads().for_each(|order| self.add(Phase::Fill, Step::Fill(order), "first files of a volume"));
         let differences = inputs.differences(&target);
         if let Some(member) = inputs.member() {
             self.link(inputs, member, databases)?;
-            if differences.is_empty() && member.jobs() != target.jobs && member.exit_status().is_none() {
+            let is_scaled = target.counts().iter().any(|(kind, count)| member.counts.get(kind).unwrap_or(&0) != count);
+            if differences.is_empty() && is_scaled && member.exit_status().is_none() {
                 self.add(Phase::Start, Step::Scale(target.counts()), &format!("replicas {}", target.jobs));
             }
         }
@@ -313,44 +358,30 @@ impl ServicePlan {
             self.change.changes.splice(0..0, differences);
             self.add(Phase::Start, Step::Deploy(Box::new(target.clone())), "");
         }
-        inputs.member().into_iter().for_each(|member| self.publish(inputs, member, &addresses));
+        let mut wanted = items::wanted(&own.settings, &target.process_type, inputs.is_image())?;
+        wanted.extend(inputs.standbys());
+        if wanted.iter().any(|item| matches!(item, Item::Route(route) if route.domain.is_empty() && route.port == 0))
+            && !addresses.contains(&Address::Url)
+        {
+            let error = ApiError::invalid(
+                "routes",
+                "has one without a domain, which is for the app's own URL, and it has none",
+            );
+            return Err(error.hint("give the route a `domain`, or the service an HTTP port"));
+        }
+        self.set_items(inputs.member(), wanted, &mut owned)?;
+        if let Some(member) = inputs.member() {
+            self.publish(inputs, member, &addresses);
+            let current = member.release.as_ref();
+            self.change
+                .drift
+                .extend(current.iter().flat_map(|current| drift::of(member, &target.release((*current).clone()))));
+            self.record(member, &owned, current.map(|release| &release.id));
+        }
         Ok(target)
     }
 
-    /// Attach the managed resources that the service uses. Returns its variables and secrets with their credentials.
-    fn connect(&mut self, inputs: Inputs<'_>, databases: &Databases<'_>) -> (Map, Map) {
-        let own = inputs.own();
-        let hosts = names::hosts(inputs.project, inputs.service);
-        let mut variables = own.environment.clone();
-        let mut secrets = own.secrets.clone();
-        for (name, database) in databases {
-            let resource = inputs.cluster.members.get(*name).and_then(Member::database).map(|(_, resource)| resource);
-            let replacement = Replacement {
-                name,
-                service: &inputs.project.services[*name],
-                kind: database.kind,
-                hosts: hosts.iter().filter(|(_, to)| to.as_str() == *name).map(|(host, _)| host.clone()).collect(),
-                login: resource.and_then(Login::of).unwrap_or_else(Login::planned),
-            };
-            let is_used = !replacement.hosts.is_empty() && replacement.is_used_by(own);
-            if is_used {
-                self.after.insert((*name).into(), true);
-                self.change.notes.extend(replacement.rewrite(&mut variables, &mut secrets));
-            }
-            let Some((resource, member)) = resource.zip(inputs.member()) else { continue };
-            for (name, value) in resource.env.iter().filter(|_| is_used) {
-                variables.entry(name.clone()).or_insert_with(|| value.clone());
-            }
-            match (is_used, resource.apps.contains(&member.app.id)) {
-                (true, false) => self.add(Phase::Start, Step::Attach(resource.id.clone()), "resources"),
-                (false, true) => self.add(Phase::Finish, Step::Detach(resource.id.clone()), "resources"),
-                _ => {}
-            }
-        }
-        (variables, secrets)
-    }
-
-    fn unpublish(&mut self, member: &Member, phase: Phase) {
+    pub(super) fn unpublish(&mut self, member: &Member, phase: Phase) {
         Address::published(&member.app).into_iter().for_each(|address| self.add(phase, Step::Unpublish(address), ""));
     }
 
@@ -388,7 +419,7 @@ impl ServicePlan {
         let mut prepare = Settings::default();
         let mut finish = Settings::default();
         let mut staying = BTreeSet::new();
-        for (other, app) in cluster.members.iter().map(|(other, member)| (other, &member.app)) {
+        for (other, app) in cluster.services().map(|(other, member)| (other, &member.app)) {
             match (peers.contains(other) && !databases.contains_key(other.as_str()), member.links.contains(&app.id)) {
                 _ if stays(other) => drop(staying.insert(inputs.discovery_name(other)?.to_string())),
                 (true, false) => drop(prepare.link.insert(app.id.clone())),
@@ -406,6 +437,9 @@ impl ServicePlan {
         self.change.changes.extend((!is_same).then(|| "network".into()));
 
         prepare.set(&member.app, META_MANAGED, String::new());
+        prepare.set(&member.app, META_COPY, String::new());
+        let is_external = inputs.own().settings.builder == Some(Builder::None);
+        prepare.set(&member.app, META_EXTERNAL, if is_external { "true".into() } else { String::new() });
         prepare.set(&member.app, META_VOLUMES, inputs.volumes.record(member, inputs.own()));
         prepare.set(&member.app, META_DEPENDS_ON, Vec::from_iter(self.after.keys().map(String::as_str)).join(" "));
         finish.set(&member.app, META_REPLICAS, inputs.own().replicas.unwrap_or(1).to_string());

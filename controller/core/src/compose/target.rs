@@ -7,27 +7,28 @@ use alloc::vec::Vec;
 
 use stdx::IntoTree as _;
 use types::app::{Image, Map, ProcessSpec, Release, Stopping};
-use types::compose::{ComposeFiles, ComposeProject, ComposeService, META_SERVICE};
+use types::compose::{ComposeFiles, ComposeProject, ComposeService, META_BUILD, META_SERVICE, META_VARIABLES};
 use types::container::{Container, Restart, RunAs};
 use types::job::{DEFAULT_MEMORY_BYTES, Resources};
 use types::process::Overrides;
+use types::rollout::Rollout;
 use types::units::format_binary_size;
 use types::{ApiError, ArtifactId, ProcessType, ServiceName, VolumeName};
 
+use super::drift::{self, SECRET, VARIABLE};
+use super::native::Native;
+use super::schedule::BuildOrder;
 use super::state::{Cluster, MAIN, META_REPLICAS, Member, ONE_SHOT, WEB};
 use super::volume_names::VolumeNames;
-use super::{names, ports, volumes};
+use super::{ports, volumes};
 
-/// The keys of a release with the variables and the limits that came from the file. Others were set by a user, and are carried over.
-const META_VARIABLES: &str = "compose.variables";
+/// The key of a release with the limits that came from the file. Others were set by a user, and are carried over.
 const META_LIMITS: &str = "compose.limits";
-/// The key of a release with the digest of the build of its image.
-const META_BUILD: &str = "compose.build";
 /// The key of a release with the releases of the services after which it restarts.
 pub(super) const META_AFTER: &str = "compose.after";
 
-/// The prefix of the variables that hold secrets.
-const SECRET: &str = "COMPOSE_SECRET_";
+/// The time for which old jobs go on after the new ones are up, in which all hosts move their virtual addresses.
+const SETTLE_S: u32 = 2;
 
 /// The variables that a list of changes names.
 const NAMED_MAX: usize = 6;
@@ -53,6 +54,34 @@ pub struct Target {
     pub jobs: u32,
     /// The volumes whose host must also get the service's new volumes. If it is empty, the scheduler chooses.
     pub volume_group: BTreeSet<VolumeName>,
+    /// Whether the client has yet to pull or build its code.
+    pub needs_code: bool,
+    /// The build of that code.
+    pub order: Option<BuildOrder>,
+    /// For an ordinary app, all of its process types. `process_type` is then the main one.
+    pub native: Option<Native>,
+}
+
+/// The rollout settings of a new service.
+#[must_use]
+pub fn rollout() -> Rollout {
+    Rollout { settle_s: SETTLE_S, ..Rollout::default() }
+}
+
+/// Add secrets, which are given by their paths, to the variables. Returns the path of each of those.
+pub(super) fn secret_files(secrets: Map, variables: &mut Map) -> Map {
+    let mut paths = Map::new();
+    for (number, (path, content)) in secrets.into_iter().enumerate() {
+        variables.insert(format!("{SECRET}{number}"), content);
+        paths.insert(format!("{SECRET}{number}"), path);
+    }
+    paths
+}
+
+/// One entry for the variables that differ.
+fn environment(variables: &[&str]) -> String {
+    let more = if variables.len() > NAMED_MAX { " ..." } else { "" };
+    format!("{VARIABLE}{}{more}", variables[..variables.len().min(NAMED_MAX)].join(" "))
 }
 
 /// The inputs of one service's release.
@@ -63,6 +92,8 @@ pub(super) struct Inputs<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) service: &'a str,
     pub(super) volumes: &'a VolumeNames,
+    /// The project before its references were replaced.
+    pub(super) written: &'a ComposeProject,
 }
 
 /// Whether a service shows no sign of accepting connections, so that an exit with status 0 may be the end of its work.
@@ -80,7 +111,9 @@ impl<'a> Inputs<'a> {
             self.project.services.values().filter_map(|other| other.depends_on.get(self.service)).peekable();
         let is_task = own.never_restarts && !own.depends_on.is_empty() && waiters.peek().is_none();
         let exits = may_complete(own) && (is_task || self.has_run_once() || self.cluster.exited.contains(self.service));
-        own.replicas != Some(0) && (exits || waiters.any(|dependency| dependency.completes))
+        own.replicas != Some(0)
+            && own.settings.builder.is_none()
+            && (exits || waiters.any(|dependency| dependency.completes))
     }
 
     /// Whether the current release ran the same program to its end.
@@ -111,27 +144,46 @@ impl<'a> Inputs<'a> {
         self.cluster.images.get_key_value(self.current()?.artifacts.get(index)?)
     }
 
-    fn listed(self, key: &str) -> BTreeSet<&'a str> {
+    pub(super) fn listed(self, key: &str) -> BTreeSet<&'a str> {
         self.current().and_then(|release| release.meta.get(key)).into_iter().flat_map(|text| text.split(' ')).into_set()
     }
 
     /// The name in service discovery of any service of the project.
     pub(super) fn discovery_name(self, service: &str) -> Result<ServiceName, ApiError> {
-        let planned = names::app_name(self.name, service)?;
+        let planned = self.cluster.app_name(self.name, self.project, service)?;
         let prefix = self.cluster.members.get(service).map_or(&planned, |member| member.app.service_prefix());
         Ok(ServiceName::parse(&format!("{prefix}-{WEB}")).expect("an app's name and a word are a service's name"))
     }
 
     /// The current artifact stays if the request has the same image, or the same inputs of a build.
-    fn image(self) -> Option<(&'a ArtifactId, &'a Image)> {
+    pub(super) fn image(self) -> Option<(&'a ArtifactId, &'a Image)> {
         let current = self.current_image(0);
-        match (self.own().artifact.as_ref().and_then(|id| self.cluster.images.get_key_value(id)), &self.own().build) {
+        let given = self.borrowed().and_then(|release| release.artifacts.first()).or(self.own().artifact.as_ref());
+        match (given.and_then(|id| self.cluster.images.get_key_value(id)), &self.own().build) {
             (Some(given), _) => current.filter(|(_, image)| image.digest == given.1.digest).or(Some(given)),
             (None, Some(build)) => {
-                current.filter(|_| !build.force && self.listed(META_BUILD).contains(build.digest.as_str()))
+                let is_built =
+                    self.build_order().is_some_and(|order| self.listed(META_BUILD).contains(order.digest.as_str()));
+                current.filter(|_| !build.force && is_built)
             }
             (None, None) => None,
         }
+    }
+
+    /// The release of another app whose image the service runs.
+    fn borrowed(self) -> Option<&'a Release> {
+        self.cluster.codes.get(self.own().release.as_ref()?)
+    }
+
+    /// The client's digest has the references in the build's settings, and not their values.
+    fn build_order(self) -> Option<BuildOrder> {
+        let (build, written) = self.own().build.as_ref().zip(self.written.services[self.service].build.as_ref())?;
+        let mut digest = build.digest.clone();
+        if build.settings != written.settings {
+            digest = format!("{digest}.{:x}", stdx::hash(format!("{digest} {:?}", build.settings).bytes()));
+        }
+        let env = build.secrets.clone().into_iter().chain(build.settings.clone()).into_map();
+        Some(BuildOrder { digest, env, meta: [(META_SERVICE.into(), self.service.into())].into() })
     }
 
     /// `variables` and `secrets` are those of the file, after the changes for managed resources.
@@ -142,14 +194,14 @@ impl<'a> Inputs<'a> {
         // A release never stores the image's own PORT.
         variables
             .retain(|name, value| name != "PORT" || image.and_then(|(_, image)| image.env.get(name)) != Some(value));
-        let mut secret_paths = Map::new();
-        for (number, (path, content)) in secrets.into_iter().enumerate() {
-            variables.insert(format!("{SECRET}{number}"), content);
-            secret_paths.insert(format!("{SECRET}{number}"), path);
-        }
+        let mut secret_paths = secret_files(secrets, &mut variables);
+        secret_paths.extend(own.settings.files.clone());
         let mut meta = Map::from([(META_SERVICE.into(), self.service.into())]);
         meta.insert(META_VARIABLES.into(), Vec::from_iter(variables.keys().map(String::as_str)).join(" "));
-        meta.extend(own.build.as_ref().map(|build| (META_BUILD.into(), build.digest.clone())));
+        let order = self.build_order();
+        let digest =
+            self.borrowed().map_or(order.as_ref().map(|order| &order.digest), |release| release.meta.get(META_BUILD));
+        meta.extend(digest.map(|digest| (META_BUILD.into(), digest.clone())));
         let from_file = self.listed(META_VARIABLES);
         let carried =
             |map: &Map| map.clone().into_iter().filter(|(name, _)| !from_file.contains(name.as_str())).into_map();
@@ -177,6 +229,9 @@ impl<'a> Inputs<'a> {
             spec,
             jobs: if kind == ONE_SHOT { 0 } else { self.jobs() },
             volume_group: BTreeSet::new(),
+            needs_code: image.is_none(),
+            order,
+            native: None,
         })
     }
 
@@ -270,6 +325,9 @@ impl<'a> Inputs<'a> {
 
     /// The reasons for a new release. It needs none if this is empty.
     pub(super) fn differences(self, target: &Target) -> Vec<String> {
+        if let Some(release) = self.current().filter(|_| target.native.is_some()) {
+            return self.native_differences(release, target);
+        }
         let current = self.member().and_then(|member| Some((member, member.release.as_ref()?, member.process()?)));
         let Some((member, release, (kind, old))) = current else { return ["first release".into()].into() };
         let new = &target.spec;
@@ -282,8 +340,7 @@ impl<'a> Inputs<'a> {
             .into_set();
         let (secrets, variables): (Vec<&str>, Vec<&str>) =
             differing.into_iter().map(String::as_str).partition(|name| name.starts_with(SECRET));
-        let more = if variables.len() > NAMED_MAX { " ..." } else { "" };
-        let environment = format!("environment {}{more}", variables[..variables.len().min(NAMED_MAX)].join(" "));
+        let environment = environment(&variables);
         let is_image_new = release.artifacts.first() != target.artifact.as_ref();
         let is_built_again = release.meta.get(META_BUILD) != target.meta.get(META_BUILD);
         let layer = self.current_image(1).map(|(_, files)| &files.digest);
@@ -311,20 +368,46 @@ impl<'a> Inputs<'a> {
         ];
         let all = parts.into_iter().chain(of_image.into_iter().filter(|_| target.artifact.is_some()));
         let differences = Vec::from_iter(all.filter(|(_, differs)| *differs).map(|(part, _)| String::from(part)));
-        if differences.is_empty() && old != new { ["settings".into()].into() } else { differences }
+        let is_other = old != new || release.processes.len() > 1;
+        if differences.is_empty() && is_other { ["settings".into()].into() } else { differences }
+    }
+
+    fn native_differences(self, release: &Release, target: &Target) -> Vec<String> {
+        let all = drift::parts(release, &target.release(release.clone()));
+        let is_new = target.needs_code || all.first().is_some_and(|part| part == "code");
+        let is_new = is_new || release.meta.get(META_BUILD) != target.meta.get(META_BUILD);
+        let variables = Vec::from_iter(all.iter().filter_map(|part| part.strip_prefix(VARIABLE)));
+        let mut parts =
+            Vec::from_iter(is_new.then(|| String::from(if self.own().build.is_some() { "build" } else { "image" })));
+        parts.extend((!variables.is_empty()).then(|| environment(&variables)));
+        parts.extend(all.iter().filter(|part| *part != "code" && !part.starts_with(VARIABLE)).cloned());
+        parts.extend(
+            (release.meta.get(META_AFTER) != target.meta.get(META_AFTER)).then(|| "restart after a dependency".into()),
+        );
+        parts
     }
 }
 
 impl Target {
+    /// Its artifacts without that of mounted files, and its process types.
+    #[must_use]
+    pub fn code(&self) -> (Vec<ArtifactId>, BTreeMap<ProcessType, ProcessSpec>) {
+        match &self.native {
+            Some(native) => (native.artifacts.clone(), native.processes.clone()),
+            None => (self.artifact.iter().cloned().collect(), [(self.process_type.clone(), self.spec.clone())].into()),
+        }
+    }
+
     /// The target as a release with the id of another, for validation.
     #[must_use]
     pub fn release(&self, like: Release) -> Release {
+        let (artifacts, processes) = self.code();
         Release {
-            artifacts: self.artifact.iter().cloned().collect(),
+            artifacts,
             env: self.env.clone(),
             files: self.secret_paths.clone(),
             meta: self.meta.clone(),
-            processes: [(self.process_type.clone(), self.spec.clone())].into(),
+            processes,
             ..like
         }
     }
@@ -339,6 +422,9 @@ impl Target {
     /// The job counts of its deployment.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<ProcessType, u32> {
+        if let Some(native) = &self.native {
+            return native.counts.clone();
+        }
         (self.process_type.as_str() != ONE_SHOT).then(|| (self.process_type.clone(), self.jobs)).into_iter().into_map()
     }
 
@@ -347,6 +433,8 @@ impl Target {
     pub fn is_exclusive(&self) -> bool {
         let is_read_only =
             |path| self.spec.container.as_ref().is_some_and(|container| container.read_only.contains(path));
+        let mut others = self.native.iter().flat_map(|native| native.processes.values());
         self.spec.volumes.iter().any(|volume| !is_read_only(&volume.path))
+            || others.any(|spec| !spec.volumes.is_empty())
     }
 }

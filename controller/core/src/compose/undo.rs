@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use types::ProcessType;
+use types::compose::HOME;
 
 use super::schedule::{Phase, Plan, ServicePlan, Step};
 use super::state::{Cluster, META_DEPENDS_ON, Member};
@@ -19,7 +20,8 @@ pub fn stop_order(cluster: &Cluster) -> Vec<Vec<&str>> {
         let needed = left.iter().flat_map(|(_, member)| member.app.meta.get(META_DEPENDS_ON));
         let needed = BTreeSet::from_iter(needed.flat_map(|text| text.split(' ')));
         // Runs that failed halfway may have recorded a cycle, whose services then have the same rank.
-        let rank = |(service, member): &(&str, &Member)| (needed.contains(service), member.holds_data());
+        let rank =
+            |(service, member): &(&str, &Member)| (*service == HOME, needed.contains(service), member.holds_data());
         let first = left.iter().map(rank).min();
         groups.push(left.iter().filter(|one| Some(rank(one)) == first).map(|(service, _)| *service).collect());
         left.retain(|one| Some(rank(one)) != first);
@@ -54,6 +56,8 @@ pub fn restart(plan: &mut Plan, cluster: &Cluster, counts: &BTreeMap<String, BTr
         let Some((counts, member)) = counts.get(service).zip(cluster.members.get(service)) else { continue };
         own.after.clear();
         own.steps.retain(|(_, step)| !matches!(step, Step::Image | Step::Fill(_) | Step::Deploy(_) | Step::Scale(_)));
-        own.steps.splice(0..0, (member.jobs() == 0).then(|| (Phase::Start, Step::Scale(counts.clone()))));
+        let was_running = counts.values().any(|count| *count > 0);
+        own.steps
+            .splice(0..0, (member.jobs() == 0 && was_running).then(|| (Phase::Start, Step::Scale(counts.clone()))));
     }
 }

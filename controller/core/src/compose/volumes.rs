@@ -12,6 +12,7 @@ use types::container::Container;
 use types::process::normal_path;
 use types::{ApiError, Code, VolumeName};
 
+use super::items::Item;
 use super::state::{Cluster, Member};
 use super::target::Inputs;
 use super::volume_names::{ANONYMOUS, DIRECTORY, Location, derived, is_directory};
@@ -42,6 +43,19 @@ impl<'a> Inputs<'a> {
             let app = &self.cluster.members.get(self.owner(&place.volume)).filter(|_| self.is_new(&place.volume))?.app;
             let volume = app.volume_for(&place.volume).into();
             Some(ComposeFilesOrder { source: place.root.into(), app: app.name.clone(), volume, host: None })
+        })
+    }
+
+    /// The standbys of the volumes that the service owns.
+    pub(super) fn standbys(self) -> impl Iterator<Item = Item> {
+        self.project.services.values().flat_map(|service| &service.volumes).filter_map(move |mount| {
+            let volume = self
+                .volumes
+                .place(mount)
+                .map(|place| place.volume)
+                .filter(|volume| self.owner(volume) == self.service)?;
+            let volume = self.member().map_or(volume.as_str(), |member| member.app.volume_for(&volume));
+            Some(Item::Standby(volume.into(), mount.standby?.max_loss_s))
         })
     }
 

@@ -37,17 +37,7 @@ impl World {
             let app =
                 json!({ "id": format!("a{}", self.serial), "name": app_name(NAME, service).unwrap(), "meta": meta });
             let app = from_value(app).unwrap();
-            let member = Member {
-                app,
-                release: None,
-                counts: [].into(),
-                is_busy: false,
-                is_late: false,
-                has_jobs: false,
-                links: [].into(),
-                volumes: [].into(),
-                resources: Vec::new(),
-            };
+            let member = Member::new(app);
             assert!(self.cluster.members.insert(service.to_owned(), member).is_none());
             return;
         }
@@ -133,7 +123,7 @@ impl World {
             }
             match plan.next(&tried) {
                 Next::Take(service, step) => {
-                    tried.extend(step.is_attempt().then(|| service.change.service.clone()));
+                    tried.extend(step.attempt(&service.change.service));
                     self.take(project, &service.change.service, step);
                 }
                 Next::Wait => self.finish_one(rng),

@@ -45,6 +45,11 @@ pub(crate) struct PendingCopy {
     pub(crate) to: VolumeName,
 }
 
+/// The id of a preview's counterpart of a datastore.
+pub(crate) fn copy_id(app: &App, model: &Resource) -> ResourceId {
+    ResourceId::parse(&uuid_of(&format!("{}/{}", app.id, model.id))).expect("a UUID is an id")
+}
+
 /// Give a preview its counterpart of the datastore `model`, unless it has one. Returns its variables.
 pub(crate) fn provide(
     controller: &Controller,
@@ -52,7 +57,7 @@ pub(crate) fn provide(
     (provider, model): (&Provider, &Resource),
     content: Content,
 ) -> Result<(Map, Option<PendingCopy>), ApiError> {
-    let id = ResourceId::parse(&uuid_of(&format!("{}/{}", app.id, model.id))).expect("a UUID is an id");
+    let id = copy_id(app, model);
     let source = datastores::view(controller, model.id.as_str())?;
     if api::datastore::view(&controller.store, id.as_str())?.is_none() {
         let draft = plan(controller, provider, &source, &id, content)?;

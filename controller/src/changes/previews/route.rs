@@ -34,11 +34,23 @@ pub(crate) fn zone(controller: &Controller, parent: &App, settings: &PreviewSett
 /// Add a new preview's route to a change.
 pub(super) fn add(
     controller: &Controller,
-    mut change: Change,
+    change: Change,
     parent: &App,
     app: &App,
     preview: &mut Preview,
 ) -> Result<Change, ApiError> {
+    let (change, route) = draft(controller, change, parent, app, preview)?;
+    Ok(routes::put(change, app, &route))
+}
+
+/// A new preview's route. The change takes its certificate from those of the week.
+pub(super) fn draft(
+    controller: &Controller,
+    mut change: Change,
+    parent: &App,
+    app: &App,
+    preview: &mut Preview,
+) -> Result<(Change, Route), ApiError> {
     let store = &controller.store;
     let host = &preview.host;
     let mut parents = routes::of_app(store, parent)?;
@@ -77,7 +89,7 @@ pub(super) fn add(
         };
         preview.notes.push(format!("{host} has no certificate: {cause}; one for {wildcard} covers all later previews"));
     }
-    Ok(routes::put(change, app, &with_password(controller, route, parent, &preview.settings)?))
+    Ok((change, with_password(controller, route, parent, &preview.settings)?))
 }
 
 /// The route with its password. With a certificate, that is never asked for over plain HTTP.

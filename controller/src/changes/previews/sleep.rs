@@ -1,12 +1,14 @@
 //! Puts previews to sleep and wakes them. Their jobs stop before their datastores, and start after them.
+//!
+//! The services of a project's preview do so together. Their group has the time of the last use, and the state of all datastores.
 
 use std::time::Duration;
 
 use api::cell::{CLAIMS, PRESENCE, TASKS};
-use api::objects::ACTIVE_DEPLOYMENTS;
+use api::objects::{ACTIVE_DEPLOYMENTS, COMPOSE_RUNS};
 use types::app::App;
 use types::datastore::{Datastore, MemberSlot, Status, View};
-use types::preview::{Preview, PreviewPhase, PreviewSleep};
+use types::preview::{PreviewPhase, PreviewSleep};
 use types::{ApiError, AppId, Code, Fault};
 
 use crate::changes::datastores::preview::set_asleep;
@@ -25,7 +27,7 @@ const USE_RESOLUTION_MS: u64 = 1_000;
 pub(crate) fn need_awake(controller: &Controller, app: &App) -> Result<(), ApiError> {
     match app.preview.as_ref().map(|preview| preview.phase) {
         None => Ok(()),
-        Some(PreviewPhase::Ready) => wake(controller, &app.id),
+        Some(PreviewPhase::Ready) => wake(controller, previews::group_of(app).unwrap_or(&app.id)),
         Some(PreviewPhase::Preparing) => {
             let error =
                 ApiError::retryable(Code::Conflict, format!("the data of preview {} is being prepared", app.name));
@@ -43,6 +45,11 @@ pub(crate) fn need_awake(controller: &Controller, app: &App) -> Result<(), ApiEr
 pub(crate) fn wake(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     start_datastores(controller, id)?;
     wait_for_datastores(controller, id)?;
+    let services = previews::services(&controller.store, id)?;
+    services.iter().map(|service| &service.id).chain([id]).try_for_each(|id| start_jobs(controller, id))
+}
+
+fn start_jobs(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     if previews::get(&controller.store, id)?.1.sleep.is_none() {
         return Ok(());
     }
@@ -128,24 +135,24 @@ fn check_host(controller: &Controller, datastore: &Datastore) -> Result<(), ApiE
 /// Take the next step towards sleep of a preview that has had no request for its idle time, unless it is in use otherwise.
 pub(crate) fn fall_asleep(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     let store = &controller.store;
+    let all =
+        Vec::from_iter([id.clone()].into_iter().chain(previews::services(store, id)?.into_iter().map(|app| app.id)));
+    let mut has_stopped = false;
+    for one in &all {
+        has_stopped |= controller.writer.commit(By::Platform, || stop_jobs(controller, one, &all))?.0;
+    }
     let stepped = controller.writer.commit(By::Platform, || {
         let (app, mut preview) = previews::get(store, id)?;
         let mut change = Change::new();
-        if is_in_use(controller, &app, &preview)? {
-            return Ok((change, ()));
-        }
-        let Some(sleep) = &mut preview.sleep else {
-            let release = controller.release_of(&app, api::controller::CURRENT)?.value;
-            let counts = controller.formation(&app, &release)?.map(|row| row.value.processes).unwrap_or_default();
-            preview.sleep = Some(PreviewSleep { counts, includes_datastores: false });
-            log::info!(app:% = app.name; "preview sleeps");
-            return Ok((with_counts(controller, &previews::with(app, preview), Counts::new())?, ()));
-        };
+        let Some(sleep) = preview.sleep.as_mut().filter(|_| !has_stopped) else { return Ok((change, ())) };
         let views = previews::datastores(store, id)?;
         // A task may start at any time, and a restore would start over.
-        let is_needed = !TASKS.list(store, &[id.as_str()])?.0.is_empty()
-            || !jobs::of_app(controller, &app, false)?.is_empty()
+        let mut is_needed = is_in_use(controller, &all)?
             || views.iter().any(|view| view.state.as_ref().is_none_or(|state| state.source.is_some()));
+        for one in &all {
+            is_needed |= !TASKS.list(store, &[one.as_str()])?.0.is_empty()
+                || !jobs::of_app(controller, &previews::get(store, one)?.0, false)?.is_empty();
+        }
         if is_needed || std::mem::replace(&mut sleep.includes_datastores, true) {
             return Ok((change, ()));
         }
@@ -157,19 +164,43 @@ pub(crate) fn fall_asleep(controller: &Controller, id: &AppId) -> Result<(), Api
     stepped.map(drop)
 }
 
-fn is_in_use(controller: &Controller, app: &App, preview: &Preview) -> Result<bool, ApiError> {
+/// The change that stops the jobs of one of `all`, and whether there is any.
+fn stop_jobs(controller: &Controller, id: &AppId, all: &[AppId]) -> Result<(Change, bool), ApiError> {
+    let (app, mut preview) = previews::get(&controller.store, id)?;
+    if preview.sleep.is_some() || is_in_use(controller, all)? {
+        return Ok((Change::new(), false));
+    }
+    let release = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
+    let formation = release.map(|row| controller.formation(&app, &row.value)).transpose()?.flatten();
+    preview.sleep = Some(PreviewSleep {
+        counts: formation.map(|row| row.value.processes).unwrap_or_default(),
+        includes_datastores: false,
+    });
+    log::info!(app:% = app.name; "preview sleeps");
+    Ok((with_counts(controller, &previews::with(app, preview), Counts::new())?, true))
+}
+
+/// `all` has a preview, and then its services.
+fn is_in_use(controller: &Controller, all: &[AppId]) -> Result<bool, ApiError> {
     let store = &controller.store;
+    let (app, preview) = previews::get(store, &all[0])?;
     let idle_ms = u64::from(preview.settings.idle_s) * 1_000;
-    Ok(preview.phase != PreviewPhase::Ready
+    let mut is_used = preview.phase != PreviewPhase::Ready
         || os::clock::wall().unix_millis() < preview.used_ms.max(preview.pushed_ms) + idle_ms
-        || ACTIVE_DEPLOYMENTS.get(store, &[app.id.as_str()])?.is_some()
-        || controller.view.requests(store, &app.id)?.next().is_some())
+        || COMPOSE_RUNS.get(store, &[app.name.as_str()])?.is_some_and(|row| row.value.ended_ms.is_none());
+    for id in all {
+        is_used = is_used
+            || ACTIVE_DEPLOYMENTS.get(store, &[id.as_str()])?.is_some()
+            || controller.view.requests(store, id)?.next().is_some();
+    }
+    Ok(is_used)
 }
 
 /// The change that stores the app, and gives its current release these counts.
 fn with_counts(controller: &Controller, app: &App, mut counts: Counts) -> Result<Change, ApiError> {
     let change = previews::put(Change::new(), app);
-    let release = controller.release_of(app, api::controller::CURRENT)?.value;
+    let Some(release) = &app.release else { return Ok(change) };
+    let release = controller.release(release.as_str())?.value;
     if release.artifacts.is_empty() || ACTIVE_DEPLOYMENTS.get(&controller.store, &[app.id.as_str()])?.is_some() {
         return Ok(change);
     }

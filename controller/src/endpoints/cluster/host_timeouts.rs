@@ -62,7 +62,7 @@ fn effective(store: &StoreClient, app: Option<&App>) -> Result<EffectiveHostTime
     Ok(EffectiveHostTimeouts { cluster_s, timeout_s, processes })
 }
 
-fn set(
+pub(crate) fn set(
     controller: &Controller,
     call: &Call,
     app: Option<&App>,

@@ -1,40 +1,46 @@
 //! Plans a project, and refuses it before anything changes if one of its steps is known to fail.
 
 use api::cell::HOSTS;
-use controller_core::compose::{self, Address, Cluster, NewDatabase, Plan, ServicePlan, Step, Target};
+use controller_core::compose::{self, Address, Cluster, Item, NewDatabase, Plan, ServicePlan, Step, Target};
 use controller_core::validate;
 use rpc_server::serve::Call;
 use types::access::Role;
 use types::app::{App, Map, Release};
-use types::compose::{ComposeProject, ComposeService};
+use types::compose::{ComposeProject, ComposeService, ProjectPreviews};
+use types::preview::PreviewSettings;
 use types::{ApiError, Code, Fault};
 
 use crate::changes::{self, datastores, images};
-use crate::endpoints::apps;
+use crate::endpoints::jobs::tasks;
+use crate::endpoints::{apps, routes};
 use crate::limits::TCP_ROUTES_MAX;
 use crate::operations::compose::execute::{self, of_service};
-use crate::operations::compose::{accounts, observe};
+use crate::operations::compose::{accounts, items, observe};
 use crate::records::apps::{blank, names, services};
 use crate::records::cluster::hosts;
 use crate::records::jobs::template::service_name;
-use crate::records::permissions;
 use crate::records::state::Controller;
+use crate::records::{self, permissions};
 
-pub(super) fn plan(controller: &Controller, call: &Call, project: &ComposeProject) -> Result<Plan, ApiError> {
+pub(super) fn plan(
+    controller: &Controller,
+    call: &Call,
+    project: &ComposeProject,
+) -> Result<(Plan, Cluster), ApiError> {
     let observe = || observe::cluster(controller, call.param(0), Some(project));
     let mut cluster = observe()?;
     // A run in progress creates apps during the checks, which take their names for those of other apps. It creates each once.
     for _ in 0..project.services.len() {
         let refusal = match plan_for(controller, call, project, &cluster) {
             Err(error) if error.fault == Some(Fault::NameTaken) => error,
-            other => return other,
+            other => return Ok((other?, cluster)),
         };
         let before = std::mem::replace(&mut cluster, observe()?);
         if before.members.keys().eq(cluster.members.keys()) {
             return Err(refusal);
         }
     }
-    plan_for(controller, call, project, &cluster)
+    Ok((plan_for(controller, call, project, &cluster)?, cluster))
 }
 
 fn plan_for(
@@ -51,14 +57,15 @@ fn plan_for(
             return Err(ApiError::not_found("image", artifact.as_str()));
         }
     }
+    images::check_use(
+        controller,
+        call,
+        &Vec::from_iter(cluster.codes.values().filter_map(|one| one.artifacts.first().cloned())),
+    )?;
+    check_previews(project)?;
     let plan = compose::plan(name, project, cluster)?;
-    let is_deployment = |step: &Step| match step {
-        Step::Image | Step::Fill(_) | Step::Deploy(_) | Step::Scale(_) => true,
-        Step::Configure(settings) => settings.is_bookkeeping(),
-        _ => false,
-    };
     if let Some(service) =
-        plan.services.iter().find(|service| !service.steps.iter().all(|(_, step)| is_deployment(step)))
+        plan.services.iter().find(|service| !service.steps.iter().all(|(_, step)| step.role() == Role::AppDeploy))
     {
         let text = format!("service {} needs changes to its app, routes or links", service.change.service);
         permissions::has_role(call.by(), Role::AppAdmin)
@@ -66,10 +73,67 @@ fn plan_for(
     }
     for service in &plan.services {
         let name = &service.change.service;
-        let Some(spec) = project.services.get(name) else { continue };
-        check_service(controller, call, cluster, spec, service).map_err(|error| of_service(name, error))?;
+        match project.services.get(name) {
+            Some(spec) => {
+                check_service(controller, call, cluster, spec, service).map_err(|error| of_service(name, error))?
+            }
+            None => check_service(controller, call, cluster, &ComposeService::default(), service)?,
+        }
     }
     Ok(plan)
+}
+
+fn check_previews(project: &ComposeProject) -> Result<(), ApiError> {
+    let Some(previews) = &project.previews else { return Ok(()) };
+    let invalid = |rule: &str| Err(ApiError::invalid("x-slipway.previews", rule));
+    let ProjectPreviews { inherit, service, scrub, seed, max, idle_s, lifetime_s, .. } = previews.clone();
+    if previews.fork && previews.source.is_some() {
+        return invalid("has both `fork` and `source`");
+    }
+    let has_commands = !scrub.is_empty() || !seed.is_empty();
+    if has_commands && !project.services.contains_key(&service) {
+        return invalid("needs the `service` in which `scrub` and `seed` run");
+    }
+    let settings = PreviewSettings { inherit, scrub, seed, max, idle_s, lifetime_s, ..PreviewSettings::default() };
+    Ok(controller_core::preview::check(&settings)?)
+}
+
+fn check_item(controller: &Controller, call: &Call, cluster: &Cluster, app: &App, item: &Item) -> Result<(), ApiError> {
+    let store = &controller.store;
+    match item {
+        Item::Task(_, task) => tasks::check(&items::new_task(task)),
+        Item::Link(name) => {
+            let other = controller.app(name.as_str())?.value;
+            if cluster.members.values().any(|member| member.app.id == other.id) {
+                return Err(ApiError::invalid("links", &format!("names {name}, which `networks` connect it to")));
+            }
+            permissions::check(call.by(), Role::AppAdmin, &other, name.as_str())
+        }
+        // A route of the project may be about to move, and that of a path may wait for that of its domain.
+        Item::Route(settings) if !settings.domain.is_empty() || settings.port != 0 => {
+            let is_inside = |route: &types::route::Route| {
+                cluster.members.values().any(|member| route.app().as_ref() == Some(&member.app.id))
+            };
+            let holders =
+                if settings.port == 0 { records::routes::of_domain(store, &settings.domain)? } else { Vec::new() };
+            let is_held =
+                cluster.members.values().flat_map(|member| &member.items).any(|other| other.key() == item.key());
+            if is_held || holders.iter().any(is_inside) || (holders.is_empty() && !settings.path.is_empty()) {
+                return Ok(());
+            }
+            let route = records::routes::new_route(
+                app,
+                service_name(app, "web").expect("a name and a word are a service's name"),
+                "",
+            );
+            routes::establish(controller, call, app, route, &items::new_route(controller, app, settings, None)?)
+                .map(drop)
+        }
+        Item::Standby(..) if HOSTS.list(store, &[])?.0.len() < 2 => Err(Fault::NoCapacity
+            .error("a standby needs a second host")
+            .hint("add a host, or remove it in an override file")),
+        _ => Ok(()),
+    }
 }
 
 /// The caller needs the role for every app of the project.
@@ -101,12 +165,20 @@ fn check_service(
     let app = cluster.members.get(&plan.change.service).map_or_else(planned, |member| member.app.clone());
     for (_, step) in &plan.steps {
         match step {
+            Step::Create(_) if cluster.preview().is_some() => {}
+            Step::Adopt(_) => execute::check_adoption(call, &app)?,
+            Step::Require(names) if cluster.home().is_some() => {
+                return Err(execute::missing_variables(&app.name, names));
+            }
+            Step::Store(secrets) => validate::env("x-slipway.variables", &secrets.values)?,
+            Step::Set(item) => check_item(controller, call, cluster, &app, item)
+                .map_err(|error| ApiError { message: format!("{}: {}", item.key(), error.message), ..error })?,
             Step::Create(meta) => check_new_app(controller, call, &app, meta)?,
             Step::Configure(settings) => validate::meta("meta", &settings.meta)?,
             Step::Provision(database) => check_database(controller, call, database)?,
-            Step::Image if spec.build.is_some() => {
-                let settings = execute::build_release(&app, &plan.change.service, spec);
-                validate::release(&Release { env: settings.env, meta: settings.meta, ..empty_release(&app) })?;
+            Step::Image => {
+                let (env, meta) = plan.order.clone().map(|order| (order.env, order.meta)).unwrap_or_default();
+                validate::release(&Release { env, meta, ..empty_release(&app) })?;
             }
             Step::Deploy(target) => check_release(controller, &app, spec, target)?,
             Step::Scale(counts) if counts.values().any(|count| *count > controller_core::limits::PROCESS_COUNT_MAX) => {
@@ -130,7 +202,8 @@ fn check_service(
 
 fn check_new_app(controller: &Controller, call: &Call, app: &App, meta: &Map) -> Result<(), ApiError> {
     apps::check_new(call, &execute::new_app(&app.name, meta))?;
-    let hint = "choose another project name with --project-name, or rename that app";
+    let hint =
+        "choose another project name with --project-name, rename that app, or add it to the project with --adopt";
     names::check_free(controller, &app.name, None).map_err(|error| error.hint(hint))?;
     // A renamed app keeps its services, and the new one then gets another prefix.
     if names::service_prefix(&controller.store, &app.id, &app.name)?.is_none()
@@ -163,7 +236,9 @@ fn check_release(controller: &Controller, app: &App, spec: &ComposeService, targ
         hosts::need_failover(&controller.store, "mounts of a volume's directories")?;
     }
     let artifacts = controller.artifacts(&release)?;
-    images::check_release(&release, &artifacts).map_err(|error| error.hint("give the service a `command`"))?;
+    if !target.needs_code {
+        images::check_release(&release, &artifacts).map_err(|error| error.hint("give the service a `command`"))?;
+    }
     // A number is always valid, and a lookup reads layers.
     let is_name = |name: &&str| name.split(':').any(|part| part.parse::<u32>().is_err());
     if let Some((name, artifact)) = target.unresolved_user().filter(is_name).zip(artifacts.first()) {

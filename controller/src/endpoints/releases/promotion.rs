@@ -1,6 +1,6 @@
 //! Promotion: a release of one app with the artifacts of another's, and its own config.
 
-mod embedded;
+pub(crate) mod embedded;
 
 use api::controller::{CURRENT, NewPromotion, NewRelease, Promotion};
 use api::receiver;

@@ -13,6 +13,7 @@ use types::app::{App, Wake};
 use types::preview::PreviewPhase;
 
 use crate::changes::previews::sleep;
+use crate::records::previews::group_of;
 use crate::records::state::Controller;
 
 #[derive(Default)]
@@ -34,11 +35,14 @@ impl Previews {
         self.waking.retain(|_, thread| !thread.is_finished());
         let mut earlier = std::mem::take(&mut self.rests);
         let mut is_done = true;
-        for app in apps {
+        let mut groups: BTreeMap<&AppId, Vec<&App>> = BTreeMap::new();
+        apps.for_each(|app| groups.entry(group_of(app).unwrap_or(&app.id)).or_default().push(app));
+        for (id, all) in groups {
+            let Some(app) = all.iter().copied().find(|app| app.id == *id) else { continue };
             let Some(preview) = app.preview.as_ref().filter(|preview| preview.phase == PreviewPhase::Ready) else {
                 continue;
             };
-            let seen = seen(app, loads);
+            let seen = seen(&all, loads);
             let rest =
                 self.rests.entry(app.id.clone()).or_insert(earlier.remove(&app.id).unwrap_or(Rest::begin(now, seen)));
             let action = rest.look(now, &Wake { count: 1, idle_s: preview.settings.idle_s }, seen);
@@ -73,13 +77,18 @@ impl Previews {
 }
 
 /// The load of all of a preview's services.
-fn seen(app: &App, loads: &BTreeMap<String, Row<Load>>) -> Seen {
-    let prefix = format!("{}-", app.service_prefix());
-    let own = loads.range(prefix.clone()..).take_while(|(id, _)| id.starts_with(&prefix));
-    own.fold(Seen { count: u32::from(!app.is_sleeping_preview()), ..Seen::default() }, |sum, (_, row)| Seen {
-        waiting: sum.waiting + row.value.waiting,
-        open: sum.open + row.value.open,
-        requests: sum.requests.saturating_add(row.value.requests),
-        ..sum
-    })
+fn seen(all: &[&App], loads: &BTreeMap<String, Row<Load>>) -> Seen {
+    let own = all.iter().flat_map(|app| {
+        let prefix = format!("{}-", app.service_prefix());
+        loads.range(prefix.clone()..).take_while(move |(id, _)| id.starts_with(&prefix))
+    });
+    own.fold(
+        Seen { count: u32::from(!all.iter().any(|app| app.is_sleeping_preview())), ..Seen::default() },
+        |sum, (_, row)| Seen {
+            waiting: sum.waiting + row.value.waiting,
+            open: sum.open + row.value.open,
+            requests: sum.requests.saturating_add(row.value.requests),
+            ..sum
+        },
+    )
 }

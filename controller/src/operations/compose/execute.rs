@@ -7,23 +7,25 @@ use api::controller::{
     CURRENT, ComposeStarted as Started, HowToDeploy, NewApp, NewArtifact, NewRelease, NewResourceOperation, NewRoute,
     NewScale,
 };
-use controller_core::compose::{Address, Cluster, Member, NewDatabase, Settings, Step, Target};
+use controller_core::compose::{
+    Address, BuildOrder, Cluster, Item, Member, NewDatabase, Settings, Step, Target, rollout,
+};
 use controller_core::validate;
 use rpc_server::serve::Call;
 use serde_json::json;
-use stdx::IntoTree as _;
-use types::access::Role;
+use types::access::{Grant, Role};
 use types::app::{App, Artifact, ArtifactKind, Image, ImageOrigin, ImageScope, Map};
-use types::compose::{ComposeChange, ComposeFiles, ComposeService, META_SERVICE};
+use types::compose::{ComposeChange, ComposeFiles, SecretFormat};
 use types::container::META_FILES;
 use types::provider::Provider;
 use types::resource_operation::ResourceAction;
 use types::rollout::RolloutChange;
 use types::route::{Policy, Route, RouteKind};
-use types::{ApiError, AppName, Code, ResourceId};
+use types::{ApiError, AppName, Code, Fault, ResourceId};
 
-use super::{accounts, homes};
-use crate::changes::trash;
+use super::items::{self, Items};
+use super::{accounts, copy, homes, secrets};
+use crate::changes::{previews, trash};
 use crate::endpoints::apps::links;
 use crate::endpoints::images::artifacts;
 use crate::endpoints::{self, formations, releases, resources};
@@ -34,11 +36,8 @@ use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{self, apps, permissions, routes};
 
-/// The timeout of each step of a deployment. It covers the download of a large image by a host.
-const DEPLOY_TIMEOUT_SECS: u32 = 600;
-
-/// The time for which old jobs go on after the new ones are up, in which all hosts move their virtual addresses.
-const SETTLE_SECS: u32 = 2;
+/// The length of a variable for which code has a random default.
+const GENERATED_DIGITS: u32 = 128;
 
 #[derive(Clone, Copy)]
 pub(super) struct Executor<'a> {
@@ -54,24 +53,19 @@ pub(crate) fn new_app(name: &AppName, meta: &Map) -> NewApp {
     NewApp {
         name: Some(name.to_string()),
         meta: Some(meta.clone()),
-        deploy_timeout: Some(DEPLOY_TIMEOUT_SECS),
-        rollout: Some(RolloutChange { settle_s: Some(SETTLE_SECS), ..RolloutChange::default() }),
+        deploy_timeout: Some(Item::DEPLOY_TIMEOUT_S),
+        rollout: Some(RolloutChange { settle_s: Some(rollout().settle_s), ..RolloutChange::default() }),
         ..NewApp::default()
     }
 }
 
 /// The release that passes settings and secrets to a build. It is never deployed.
-pub(crate) fn build_release(app: &App, service: &str, spec: &ComposeService) -> NewRelease {
+pub(crate) fn build_release(app: &App, order: &BuildOrder) -> NewRelease {
     NewRelease {
         app_id: app.id.to_string(),
-        env: spec
-            .build
-            .iter()
-            .flat_map(|build| build.secrets.iter().chain(&build.settings))
-            .map(|(name, value)| (name.clone(), value.clone()))
-            .into_map(),
+        env: order.env.clone(),
         files: Some(Map::new()),
-        meta: [(META_SERVICE.to_owned(), service.to_owned())].into(),
+        meta: order.meta.clone(),
         description: "build settings of compose up".to_owned(),
         ..NewRelease::default()
     }
@@ -85,10 +79,33 @@ pub(crate) fn provider(
     let found =
         records::resources::providers(controller)?.into_iter().find(|one| one.built_in() == Some(database.kind));
     let provider = found.ok_or_else(|| ApiError::not_found("provider", database.kind.as_str()))?;
+    let NewDatabase { alias, version, postgis, plan, locale, scheme, .. } = database;
+    let postgis = postgis.then_some(true);
     Ok((
         provider,
-        json!({ "alias": database.alias, "version": database.version, "postgis": database.postgis.then_some(true) }),
+        json!({ "alias": alias, "version": version, "postgis": postgis, "plan": plan, "locale": locale, "scheme": scheme }),
     ))
+}
+
+/// An app that joins a project gets its secrets and its ports, so that needs the role which creates one.
+pub(crate) fn check_adoption(call: &Call, app: &App) -> Result<(), ApiError> {
+    if call.by().grant.includes(&Grant { role: Role::AppAdmin, apps: BTreeSet::new() }) {
+        return Ok(());
+    }
+    let text = format!(
+        "adding app {} to a project needs the role app-admin for all apps, which {} does not have",
+        app.name,
+        call.by().name
+    );
+    Err(Fault::RoleTooSmall.error(text))
+}
+
+/// The error for variables that nobody has set in the project's own app.
+pub(crate) fn missing_variables(home: &AppName, names: &[String]) -> ApiError {
+    let pairs = Vec::from_iter(names.iter().map(|name| format!("{name}=VALUE"))).join(" ");
+    Fault::Validation
+        .error(format!("the project needs {}, which is not set in app {home}", names.join(", ")))
+        .hint(format!("slipway env set {pairs} --app {home}"))
 }
 
 impl Executor<'_> {
@@ -100,20 +117,32 @@ impl Executor<'_> {
     ) -> Result<Option<Started>, ApiError> {
         let Executor { controller, call } = self;
         if let Step::Create(meta) = step {
-            return endpoints::apps::create(controller, call, &new_app(&change.app, meta)).map(|_| None);
+            return match cluster.home().filter(|home| home.app.preview.is_some()) {
+                Some(home) => {
+                    permissions::check(call.by(), Role::AppAdmin, &home.app, home.app.name.as_str())?;
+                    previews::service::create(controller, call.into(), &home.app, &change.service, meta.clone())
+                }
+                None => endpoints::apps::create(controller, call, &new_app(&change.app, meta)),
+            }
+            .map(|_| None);
         }
         let member = &cluster.members[&change.service];
         let app = &member.app;
-        let is_deployment = matches!(step, Step::Deploy(_) | Step::Scale(_))
-            || matches!(step, Step::Configure(settings) if settings.is_bookkeeping());
-        permissions::check(
-            call.by(),
-            if is_deployment { Role::AppDeploy } else { Role::AppAdmin },
-            app,
-            app.name.as_str(),
-        )?;
+        permissions::check(call.by(), step.role(), app, app.name.as_str())?;
         match step {
             Step::Create(_) | Step::Image | Step::Fill(_) => {}
+            Step::Adopt(meta) => {
+                check_adoption(call, app)?;
+                self.change_app(app, |app| {
+                    app.meta.extend(meta.clone());
+                    Ok(Change::new())
+                })?;
+            }
+            Step::Store(change) => secrets::store(controller, call, app, change)?,
+            Step::Require(names) => return Err(missing_variables(&app.name, names)),
+            Step::Set(item) => Items { controller, call, member }.set(item)?,
+            Step::Unset(item) => Items { controller, call, member }.unset(item)?,
+            Step::Copy => return copy::start(controller, member).and(Ok(Some(Started::Copy))),
             Step::Configure(settings) => self.configure(cluster, app, settings)?,
             Step::Publish(address) => self.publish(app, *address)?,
             Step::Unpublish(address) => self.unpublish(app, *address)?,
@@ -128,6 +157,9 @@ impl Executor<'_> {
             Step::Scale(counts) => {
                 let new = NewScale { new_processes: counts.clone(), ..NewScale::default() };
                 formations::scale(controller, &call.with_params(&[app.id.as_str(), CURRENT]), &new)?;
+            }
+            Step::Remove if app.preview.is_some() => {
+                drop(previews::end(controller, call.into(), app, "it was removed")?)
             }
             Step::Remove => drop(trash::delete::app(controller, call.into(), app)?),
         }
@@ -178,11 +210,8 @@ impl Executor<'_> {
 
     /// The route that an address stands for, if the app has it.
     fn route(self, app: &App, address: Address) -> Result<Option<Route>, ApiError> {
-        let domain = format!("{}.{}", app.name, self.controller.domain()?);
-        let is_meant = |route: &Route| match address {
-            Address::Url => route.owns_domain() && route.domain == domain,
-            Address::Tcp { target, .. } => route.kind == RouteKind::Tcp && route.policy.target_port == Some(target),
-        };
+        let Address::Tcp { target, .. } = address else { return items::own_route(self.controller, app) };
+        let is_meant = |route: &Route| route.kind == RouteKind::Tcp && route.policy.target_port == Some(target);
         Ok(routes::of_app(&self.controller.store, app)?.into_iter().find(is_meant))
     }
 
@@ -193,7 +222,10 @@ impl Executor<'_> {
                 return Ok(Change::new());
             }
             let Address::Tcp { target, published } = address else {
-                return routes::add_default(self.controller, Change::new(), app);
+                return match app.preview {
+                    Some(_) => previews::service::add_route(self.controller, app),
+                    None => routes::add_default(self.controller, Change::new(), app),
+                };
             };
             let establish = |port| {
                 let policy = Some(Policy { target_port: Some(target), ..Policy::default() });
@@ -248,38 +280,38 @@ impl Executor<'_> {
         let Executor { controller, call } = self;
         let current =
             member.release.as_ref().map(|release| controller.artifacts(release)).transpose()?.unwrap_or_default();
-        let image = target.artifact.as_ref().expect("images come before deployments");
-        let mut spec = target.spec.clone();
-        if let Some((name, container)) = target.unresolved_user().zip(spec.container.as_mut()) {
+        let mut target = target.clone();
+        let user = target.unresolved_user().map(str::to_owned).zip(target.artifact.as_ref());
+        if let Some(((name, image), container)) = user.zip(target.spec.container.as_mut()) {
             let artifact = artifacts::one(controller, &call.with_params(&[image.as_str()]))?;
-            container.user = Some(accounts::resolve(controller, &artifact, name)?);
+            container.user = Some(accounts::resolve(controller, &artifact, &name)?);
         }
         let files = target.files.as_ref().map(|files| self.files(&member.app, files, current.get(1))).transpose()?;
         let reasons =
             if change.changes.is_empty() { String::new() } else { format!(": {:.200}", change.changes.join(", ")) };
+        for name in target.native.iter().flat_map(|native| &native.generated) {
+            target.env.insert(name.clone(), secrets::generate(SecretFormat::Hex, GENERATED_DIGITS));
+        }
+        let (artifacts, processes) = target.code();
         let new = NewRelease {
             app_id: member.app.id.to_string(),
-            artifacts: [image]
-                .into_iter()
-                .chain(files.as_ref().map(|files| &files.id))
-                .map(ToString::to_string)
-                .collect(),
+            artifacts: artifacts.iter().chain(files.as_ref().map(|files| &files.id)).map(ToString::to_string).collect(),
             env: target.env.clone(),
             files: Some(target.secret_paths.clone()),
             meta: target.meta.clone(),
-            processes: [(target.process_type.clone(), spec)].into(),
+            processes,
             description: format!("compose up{reasons}"),
             expects: Some(member.app.release.as_ref().map(ToString::to_string).unwrap_or_default()),
             deploy: true,
             how: HowToDeploy {
                 scale: target.counts(),
-                rollout: (!target.is_exclusive())
+                rollout: (!target.is_exclusive() && target.native.is_none())
                     .then(|| RolloutChange { share_volumes: Some(true), ..RolloutChange::default() }),
                 ..HowToDeploy::default()
             },
             ..NewRelease::default()
         };
-        homes::settle(&controller.store, &member.app, target)?;
+        homes::settle(&controller.store, &member.app, &target)?;
         let release = releases::create(controller, call, &new)?;
         Ok(Started::Deployment(release.id, release.version))
     }

@@ -1,21 +1,18 @@
 //! Reads the apps of a project from the store.
 
 use api::cell::{ENDED, LINKS};
-use api::objects::ARTIFACTS;
+use api::objects::{APP_NAMES, ARTIFACTS, RELEASES};
 use controller_core::compose::{self, Cluster, Member, is_member};
-use rpc_server::serve::Call;
 use stdx::IntoTree as _;
-use types::app::App;
-use types::app::Deployment;
-use types::compose::{ComposeAddress, ComposeProject, ComposeStatus};
+use types::app::{App, Deployment, Map, Release};
+use types::compose::{ComposeProject, HOME, META_PROJECT};
 use types::host::EndCause;
 use types::job::DownReason;
-use types::route::{Route, RouteKind};
-use types::{ApiError, AppId, ReleaseId, VolumeName};
+use types::{ApiError, AppId, AppName, ReleaseId, VolumeName};
 
+use super::{copy, items};
 use crate::changes::deployments::queue;
 use crate::changes::exits;
-use crate::endpoints::routes;
 use crate::records::deployments;
 use crate::records::lookup::find_app_by_id;
 use crate::records::resources::{self, operation};
@@ -31,70 +28,137 @@ pub(crate) fn is_busy(controller: &Controller, app: &App) -> Result<bool, ApiErr
 /// Whether a job of the app's service is on a host and has not exited.
 pub(crate) fn has_jobs(controller: &Controller, app: &AppId) -> Result<bool, ApiError> {
     let jobs = controller.view.jobs(&controller.store, app)?;
-    Ok(jobs.iter().any(|job| job.state != "down" && compose::is_long_running(&job.process_type)))
+    Ok(jobs
+        .iter()
+        .any(|job| job.state != "down" && job.release.is_some() && compose::is_long_running(&job.process_type)))
 }
 
-/// With a `request`, the values of variables are opened, and its images are read too.
+/// The apps of a project, by service. A preview has only its own apps, and any other project has no preview.
+fn members(controller: &Controller, name: &str) -> Result<Vec<(String, App)>, ApiError> {
+    let all = crate::records::apps::of_project(&controller.store, name)?;
+    let home = all.iter().find(|app| app.preview.is_some() && app.name.as_str() == name).map(|app| app.id.clone());
+    let belongs =
+        |app: &App| app.preview.as_ref().map(|preview| preview.group.as_ref().unwrap_or(&app.id)) == home.as_ref();
+    Ok(all.into_iter().filter(belongs).filter_map(|app| Some((is_member(name, &app)?.clone(), app))).collect())
+}
+
+/// The app of this name, if there is one.
+pub(crate) fn named(controller: &Controller, name: &AppName) -> Result<Option<App>, ApiError> {
+    let id = APP_NAMES.get(&controller.store, &[name.as_str()])?;
+    Ok(id.map(|id| find_app_by_id(&controller.store, &id.value)).transpose()?.flatten().map(|row| row.value))
+}
+
+/// Whether an app may join a project.
+fn is_free(app: &App) -> bool {
+    !app.is_system() && app.datastore().is_none() && app.preview.is_none() && !app.meta.contains_key(META_PROJECT)
+}
+
+/// The apps outside the project that a request adopts, by service.
+fn strangers(
+    controller: &Controller,
+    name: &str,
+    project: &ComposeProject,
+    members: &[(String, App)],
+) -> Result<Vec<(String, App)>, ApiError> {
+    let has = |wanted: &str| members.iter().any(|(service, _)| service == wanted);
+    let mut found: Vec<(String, App)> = Vec::new();
+    for (service, spec) in project.services.iter().filter(|(service, _)| project.adopts && !has(service)) {
+        let app = spec.settings.app.clone().map_or_else(|| compose::app_name(name, service), Ok)?;
+        found.extend(named(controller, &app)?.filter(is_free).map(|app| (service.clone(), app)));
+    }
+    // A repository or a push names the app that it deploys to.
+    if (project.adopts || !project.revision.is_empty()) && compose::needs_home(project) && !has(HOME) {
+        let is_unused = |app: &App| is_free(app) && found.iter().all(|(_, other)| other.id != app.id);
+        if let Some(app) = named(controller, &compose::app_name(name, HOME)?)?.filter(is_unused) {
+            let release = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
+            found.extend(release.is_none_or(|row| row.value.artifacts.is_empty()).then(|| (HOME.to_owned(), app)));
+        }
+    }
+    Ok(found)
+}
+
+/// With a `request`, the values of variables are opened, and its images and the apps' settings are read too.
 pub(crate) fn cluster(
     controller: &Controller,
     name: &str,
     request: Option<&ComposeProject>,
 ) -> Result<Cluster, ApiError> {
     let store = &controller.store;
+    let mut found = members(controller, name)?;
+    let count = found.len();
+    found.extend(request.map(|project| strangers(controller, name, project, &found)).transpose()?.unwrap_or_default());
     // Before everything else: an app that is not busy then has the result of its last deployment.
     let mut apps = Vec::new();
-    for app in crate::records::apps::of_project(store, name)? {
-        if let Some(service) = is_member(name, &app) {
-            apps.push((service.clone(), is_busy(controller, &app)?, app.id.clone()));
-        }
+    for (index, (service, app)) in found.into_iter().enumerate() {
+        apps.push((service, is_busy(controller, &app)?, app.id, index >= count));
     }
     let mut volumes = Vec::new();
-    for (_, _, id) in &apps {
+    for (_, _, id, _) in &apps {
         let homes = api::cell::volumes_of(store, id)?.into_iter().filter(|(_, row)| !row.value.unwanted);
         volumes.extend(homes.map(|(name, row)| (name, row.value)));
     }
     let mut cluster = Cluster::default();
-    for (service, is_busy, id) in apps {
+    for (service, is_busy, id, is_stranger) in apps {
         let Some(app) = find_app_by_id(store, &id)?.map(|row| row.value) else { continue };
-        let mut release =
-            app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?.map(|row| row.value);
-        let formation = release.as_ref().map(|release| controller.formation(&app, release)).transpose()?.flatten();
-        let mut resources = Vec::from_iter(resources::of_app(store, &id)?.into_iter().map(|row| row.value));
-        if request.is_some() {
-            release = release.map(|release| secrets::open(controller, release)).transpose()?;
-            resources =
-                resources.into_iter().map(|one| secrets::open_resource(controller, one)).collect::<Result<_, _>>()?;
-        }
         let cache = VolumeName::build_cache(&id).ok();
         let own = volumes.iter().filter(|(volume, _)| volume.is_of(&id) && Some(volume) != cache.as_ref());
         let found = own.clone().filter(|(_, home)| !home.missing);
         cluster.homes.extend(found.map(|(volume, home)| (volume.clone(), home.host.clone())));
         cluster.blank.extend(own.clone().filter(|(_, home)| home.blank).map(|(volume, _)| volume.clone()));
-        let mut member = Member {
-            counts: formation.map(|row| row.value.processes).unwrap_or_default(),
-            links: LINKS.get(store, &[id.as_str()])?.map(|row| row.value).unwrap_or_default(),
-            volumes: own
-                .map(|(volume, _)| volume.within(&id).to_owned())
-                .filter(|name| !name.starts_with("build-cache"))
-                .into_set(),
-            has_jobs: has_jobs(controller, &id)?,
-            app,
-            release,
-            is_busy,
-            is_late: false,
-            resources,
-        };
+        let names =
+            own.map(|(volume, _)| volume.within(&id).to_owned()).filter(|name| !name.starts_with("build-cache"));
+        let mut member = Member { is_busy, volumes: names.into_set(), ..member(controller, app, request.is_some())? };
         member.is_late = !member.volumes.is_empty() && left_running(controller, &member)?.is_some();
+        member.stranger =
+            is_stranger.then(|| items::own_route(controller, &member.app)).transpose()?.map(|route| route.is_some());
         cluster.members.insert(service, member);
     }
-    let current = cluster.members.values().flat_map(|member| &member.release).flat_map(|release| &release.artifacts);
-    let requested =
-        request.into_iter().flat_map(|project| project.services.values()).flat_map(|service| &service.artifact);
-    for id in current.chain(requested).cloned().into_set() {
+    let specs = || request.into_iter().flat_map(|project| project.services.values());
+    for id in specs().flat_map(|service| &service.release) {
+        let release = RELEASES.get(store, &[id.as_str()])?.map(|row| Release { env: Map::new(), ..row.value });
+        cluster.codes.extend(release.map(|release| (id.clone(), release)));
+    }
+    let releases = cluster.members.values().flat_map(|member| &member.release).chain(cluster.codes.values());
+    let requested = specs().flat_map(|service| &service.artifact);
+    for id in releases.flat_map(|release| &release.artifacts).chain(requested).cloned().into_set() {
         let image = ARTIFACTS.get(store, &[id.as_str()])?.and_then(|row| row.value.image);
         cluster.images.extend(image.map(|image| (id, image)));
     }
+    if let Some(project) = request {
+        let is_meant = |app: &AppName| project.services.values().any(|spec| spec.settings.app.as_ref() == Some(app));
+        if let Ok(usual) = compose::app_name(name, HOME) {
+            cluster.is_name_taken = is_meant(&usual) || named(controller, &usual)?.is_some();
+        }
+        items::observe(controller, name, project, &mut cluster)?;
+    }
     Ok(cluster)
+}
+
+fn member(controller: &Controller, app: App, is_opened: bool) -> Result<Member, ApiError> {
+    let store = &controller.store;
+    let id = app.id.clone();
+    let release = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?.map(|row| row.value);
+    let formation = release.as_ref().map(|release| controller.formation(&app, release)).transpose()?.flatten();
+    let mut member = Member {
+        counts: formation.map(|row| row.value.processes).unwrap_or_default(),
+        links: LINKS.get(store, &[id.as_str()])?.map(|row| row.value).unwrap_or_default(),
+        has_jobs: has_jobs(controller, &id)?,
+        resources: resources::of_app(store, &id)?.into_iter().map(|row| row.value).collect(),
+        release,
+        ..Member::new(app)
+    };
+    if !is_opened {
+        return Ok(member);
+    }
+    let applied = member.applied_id().filter(|id| member.app.release.as_ref().is_some_and(|own| own.as_str() != *id));
+    let applied = applied.filter(|id| ReleaseId::parse(id).is_ok()).map(|id| RELEASES.get(store, &[id])).transpose()?;
+    let applied = applied.flatten().map(|row| row.value).filter(|release| release.app_id == id);
+    member.applied = applied.map(|release| secrets::open(controller, release)).transpose()?;
+    member.release = member.release.take().map(|release| secrets::open(controller, release)).transpose()?;
+    let sealed = std::mem::take(&mut member.resources).into_iter();
+    member.resources = sealed.map(|one| secrets::open_resource(controller, one)).collect::<Result<_, _>>()?;
+    member.copy = copy::state(controller, &member)?;
+    Ok(member)
 }
 
 /// Whether jobs of a release have ended by themselves, and all with status 0.
@@ -119,50 +183,6 @@ pub(crate) fn left_running(controller: &Controller, member: &Member) -> Result<O
 
 /// The number of a service's jobs that are up.
 pub(crate) fn jobs_up(controller: &Controller, member: &Member) -> Result<u32, ApiError> {
-    let kind = member.process().map(|(kind, _)| kind);
     let jobs = jobs::of_app(controller, &member.app, false)?;
-    Ok(jobs.iter().filter(|job| job.state == "up" && Some(&job.process_type) == kind).map(|_| 1).sum())
-}
-
-pub(crate) fn status(controller: &Controller, call: &Call, cluster: &Cluster) -> Result<Vec<ComposeStatus>, ApiError> {
-    let domain = controller.domain()?;
-    let mut all = Vec::new();
-    for (service, member) in &cluster.members {
-        let up = jobs_up(controller, member)?;
-        let desired = member.jobs();
-        let state = match member.process() {
-            _ if member.is_busy => "deploying",
-            _ if member.database().is_some() => "managed",
-            None => "not deployed",
-            _ if member.has_completed() => "completed",
-            _ if desired == 0 && member.exit_status().is_some_and(|status| status != 0) => "exited",
-            _ if desired == 0 => "stopped",
-            _ if up < desired => "degraded",
-            _ => "running",
-        };
-        let image = member.release.as_ref().and_then(|release| cluster.images.get(release.artifacts.first()?));
-        let image = member.database().map(|(kind, _)| kind).or(image.map(|image| image.name.as_str()));
-        let port = member.process().and_then(|(_, spec)| spec.ports.first()).map(|port| port.port);
-        let address = |route: &Route| {
-            let url = match route.kind {
-                RouteKind::Http => route.url(controller.http_port, controller.https_port),
-                RouteKind::Tcp => format!("tcp://{}.{domain}:{}", member.app.name, route.port),
-            };
-            Some(ComposeAddress { url, target: route.policy.target_port.or(port)? })
-        };
-        all.push(ComposeStatus {
-            service: service.clone(),
-            app: member.app.name.clone(),
-            state: state.to_owned(),
-            image: image.unwrap_or_default().to_owned(),
-            version: member.release.as_ref().map_or(0, |release| release.version),
-            up,
-            desired,
-            addresses: routes::list(controller, &call.with_params(&[member.app.id.as_str()]))?
-                .iter()
-                .filter_map(address)
-                .collect(),
-        });
-    }
-    Ok(all)
+    Ok(jobs.iter().filter(|job| job.state == "up" && member.counts.contains_key(&job.process_type)).map(|_| 1).sum())
 }

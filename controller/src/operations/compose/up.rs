@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::controller::{ComposeStarted as Started, ComposeUp};
-use controller_core::compose::{self, Cluster, Member, Next, Phase, Plan, ServicePlan, Step};
+use controller_core::compose::{self, Cluster, DataCopy, Member, Next, Phase, Plan, ServicePlan, Step};
 use rpc_server::serve::Call;
 use stdx::Instant;
 use types::app::{App, Deployment, DeploymentStatus};
-use types::compose::{ComposeImageOrder, ComposeProject, ComposeService};
+use types::compose::{ComposeChange, ComposeImageOrder, ComposeProject, ComposeService, HOME};
+use types::resource_operation::ResourceAction;
 use types::{ApiError, Code, Fault, ReleaseId};
 
 use super::execute::{Executor, build_release, of_service};
-use super::observe;
 use super::progress::Progress;
+use super::{copy, observe};
 use crate::endpoints::releases;
 use crate::records::resources::operation;
 use crate::records::state::Controller;
@@ -64,7 +65,15 @@ pub(super) fn step(
         Some(project) => project.clone(),
         None => memory.project.insert(inputs::get(controller, &up.input, 0)?).clone(),
     };
-    project.managed.retain(|service| !(up.has_removed_resources && up.replaced.contains_key(service)));
+    let is_undone = |service: &String| up.has_removed_resources && up.replaced.contains_key(service);
+    project.managed.retain(|service| !is_undone(service));
+    project
+        .services
+        .iter_mut()
+        .filter(|(service, _)| is_undone(service))
+        .for_each(|(_, spec)| spec.settings.managed = None);
+    // The commit is not deployed.
+    project.revision.retain(|_, _| progress.0.failure.is_none());
     Run { controller, call, project: &project, up, progress }.advance(&mut memory.busy)
 }
 
@@ -148,6 +157,11 @@ impl Run<'_, '_> {
 
     fn advance(&mut self, busy: &mut Vec<(String, App)>) -> Result<Duration, ApiError> {
         let mut cluster = observe::cluster(self.controller, self.call.param(0), Some(self.project))?;
+        for member in cluster.members.values().filter(|_| self.is_removing_resources()) {
+            if copy::stop(self.controller, member)? {
+                return Ok(POLL);
+            }
+        }
         self.report_ended(&cluster)?;
         cluster.exited.clone_from(&self.up.exited);
         let plan = self.plan(&cluster)?;
@@ -165,7 +179,8 @@ impl Run<'_, '_> {
                 let members = cluster.members.iter().filter(|(_, member)| member.is_busy);
                 busy.extend(members.map(|(service, member)| (service.clone(), member.app.clone())));
                 self.progress.begin_wait("deployments", WAIT_MAX);
-                return Ok(POLL);
+                // A copy of data has no deployment, and may take hours.
+                return Ok(if busy.is_empty() { POLL * 5 } else { POLL });
             }
             Next::Exit(service) => return self.await_exit(&cluster, &service.change.service),
             Next::Fail { failed, skipped } => self.fail(&cluster, &failed, &skipped)?,
@@ -181,7 +196,8 @@ impl Run<'_, '_> {
     /// Record the state that a step gives up, for [`fail`]. Returns whether the record has changed: it is stored before the step.
     fn remember(&mut self, cluster: &Cluster, plan: &ServicePlan, step: &Step) -> bool {
         let service = &plan.change.service;
-        let running = cluster.members.get(service).filter(|member| member.jobs() > 0 && member.database().is_none());
+        let running =
+            cluster.members.get(service).filter(|member| member.process().is_some() && member.database().is_none());
         let is_replaced = running
             .filter(|_| plan.change.managed && self.progress.0.failure.is_none())
             .is_some_and(|member| self.up.replaced.insert(service.clone(), member.counts.clone()).is_none());
@@ -206,15 +222,32 @@ impl Run<'_, '_> {
                 return Err(ApiError { retryable: true, ..of_service(service, error) });
             }
             Err(error) if step.is_attempt() => {
-                self.up.tried.insert(service.clone());
+                self.up.tried.extend(step.attempt(service));
                 self.report(service, &format!("failed: {}", error.message));
                 self.up.errors.insert(service.clone(), error);
                 return Ok(());
             }
-            Err(error) => return Err(of_service(service, error).also("run the command again to finish")),
+            Err(error) => {
+                let subject = if let Step::Set(item) | Step::Unset(item) = step {
+                    format!("{service}: {}", item.key())
+                } else {
+                    service.clone()
+                };
+                let error = if service == HOME && matches!(step, Step::Require(_)) {
+                    error
+                } else {
+                    of_service(&subject, error)
+                };
+                return Err(error.also("run the command again to finish"));
+            }
         };
         let text = match (step, &started) {
             (Step::Create(_), _) => format!("created app {}", plan.change.app),
+            (Step::Adopt(_), _) => format!("adopted app {}", plan.change.app),
+            (Step::Set(item), _) => format!("applied {}", item.key()),
+            (Step::Unset(item), _) => format!("removed {}", item.key()),
+            (Step::Copy, _) => "copying its data".to_owned(),
+            (Step::Remove, _) if cluster.preview().is_some() => format!("deleted app {}", plan.change.app),
             (Step::Provision(database), _) => format!("creating a managed {}", database.kind.as_str()),
             (Step::Deprovision(_), _) => "moving its resource to the trash".to_owned(),
             (_, Some(Started::Deployment(_, version))) => format!("deploying v{version}"),
@@ -225,7 +258,7 @@ impl Run<'_, '_> {
         self.report(service, &text);
         self.up.scaled.extend(matches!(step, Step::Scale(_)).then(|| service.clone()));
         if let Some(started) = started {
-            self.up.tried.insert(service.clone());
+            self.up.tried.extend(step.attempt(service));
             self.up.started.insert(service.clone(), started);
             self.up.overlapped.extend(self.up.started.keys().filter(|_| self.up.started.len() > 1).cloned());
         }
@@ -238,15 +271,13 @@ impl Run<'_, '_> {
         services: &[&ServicePlan],
     ) -> Result<BTreeMap<String, ComposeImageOrder>, ApiError> {
         let mut orders = BTreeMap::new();
-        for service in services.iter().map(|plan| &plan.change.service) {
+        for ServicePlan { change: ComposeChange { service, .. }, order, .. } in services {
             let app = &cluster.members[service].app;
-            let spec = &self.project.services[service];
-            let settings = spec
-                .build
-                .as_ref()
-                .map(|_| releases::create(self.controller, self.call, &build_release(app, service, spec)));
+            let settings =
+                order.as_ref().map(|order| releases::create(self.controller, self.call, &build_release(app, order)));
             let release = settings.transpose().map_err(|error| of_service(service, error))?.map(|release| release.id);
-            orders.insert(service.clone(), ComposeImageOrder { app: app.name.clone(), release });
+            let digest = order.as_ref().and_then(|order| order.meta.get(types::compose::META_BUILD)).cloned();
+            orders.insert(service.clone(), ComposeImageOrder { app: app.name.clone(), release, digest });
         }
         Ok(orders)
     }
@@ -273,10 +304,16 @@ impl Run<'_, '_> {
                         None => Ok(format!("v{version} is up")),
                     }
                 }
+                Started::Copy => match &member.copy {
+                    Some(DataCopy::Running) => continue,
+                    Some(DataCopy::Failed(reason)) => Err(copy::failure(member, reason)),
+                    _ => Ok("its data is copied".to_owned()),
+                },
                 Started::Operation(id) => {
                     let found =
                         operation::of_app(&self.controller.store, &member.app.id)?.into_iter().find(|one| one.id == id);
-                    let done = if self.is_removing_resources() { "" } else { "the resource is ready" };
+                    let is_removal = found.as_ref().is_some_and(|one| one.action == ResourceAction::Remove);
+                    let done = if is_removal { "" } else { "the resource is ready" };
                     found.and_then(|one| one.error).map_or(Ok(done.to_owned()), Err)
                 }
             };
@@ -294,7 +331,9 @@ impl Run<'_, '_> {
 
     /// Whether a failed deployment shows for the first time that the service is a task.
     fn is_found_to_exit(&mut self, service: &str, member: &Member, release: &ReleaseId) -> Result<bool, ApiError> {
-        Ok(compose::may_complete(&self.project.services[service])
+        let spec = &self.project.services[service];
+        Ok(compose::may_complete(spec)
+            && spec.settings.builder.is_none()
             && observe::has_exited_cleanly(self.controller, member, release)?
             && self.up.exited.insert(service.to_owned()))
     }
@@ -324,7 +363,10 @@ impl Run<'_, '_> {
             }
         }
         let is_new = |service: &str| {
-            cluster.members.get(service).is_some_and(|member| member.process().is_none())
+            cluster
+                .members
+                .get(service)
+                .is_some_and(|member| member.release.as_ref().is_none_or(|one| one.artifacts.is_empty()))
                 && self.project.services.get(service).is_none_or(|spec| !spec.never_restarts)
         };
         let has_others = self.up.overlapped.iter().any(|other| !self.up.errors.contains_key(other));

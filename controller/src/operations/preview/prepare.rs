@@ -3,58 +3,28 @@
 //! Every step can be repeated, so another controller can continue. No job of the preview's own code can start before the last one.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use api::cell::{ONEOFFS, VOLUMES};
-use api::controller::{CURRENT, Job, Tool};
-use api::host::{VOLUME_FORK, VolumeProgress};
-use api::objects::{APPS, PROVIDERS};
+use api::cell::VOLUMES;
+use api::controller::{CURRENT, Tool};
+use api::objects::PROVIDERS;
 use controller_core::{preview as core, validate};
 use stdx::IntoTree as _;
-use store_client::{Repeat, Txn};
-use types::app::{App, ArtifactKind, Map, Release};
-use types::cell::{OneOff, OneOffState, VolumeHome};
+use types::app::{App, Map, Release};
 use types::datastore::Kind;
-use types::job::VolumeMount;
+use types::job::{JobSpec, VolumeMount};
 use types::preview::{Preview, PreviewPhase};
-use types::provider::Resource;
-use types::{ApiError, AppId, Code, Fault, ProcessType, ReleaseId, VolumeName};
+use types::{ApiError, AppId, Code, Fault, ReleaseId, VolumeName};
 
-use crate::changes::datastores::preview::{self as datastores, Content, PendingCopy};
+use super::project;
+use super::steps::{self, Model};
+use crate::changes::datastores::preview::{self as datastores, Content};
 use crate::changes::datastores::tool;
 use crate::changes::previews::sleep;
-use crate::limits::{COPY_QUIET_MAX, PLACEMENT_WAIT};
 use crate::records::change::{By, Change, now_text};
-use crate::records::cluster::hosts;
 use crate::records::ids::uuid_of;
-use crate::records::jobs::{self, template, view};
+use crate::records::jobs::template;
 use crate::records::state::Controller;
-use crate::records::{previews, releases, resources, secrets};
-
-/// The time for which one attempt waits for the scrub command.
-const SCRUB_WAIT: Duration = Duration::from_secs(10);
-
-/// An app with its current release, whose values are opened.
-struct Model {
-    app: App,
-    release: Option<Release>,
-    resources: Vec<Resource>,
-}
-
-impl Model {
-    fn read(controller: &Controller, id: &AppId) -> Result<Model, ApiError> {
-        let app = controller.app(id.as_str())?.value;
-        let release = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
-        let release = release.map(|row| secrets::open(controller, row.value)).transpose()?;
-        let own = resources::of_app(&controller.store, id)?.into_iter().rev();
-        let resources = own.map(|row| secrets::open_resource(controller, row.value)).collect::<Result<_, _>>()?;
-        Ok(Model { app, release, resources })
-    }
-
-    fn env(&self) -> Map {
-        self.release.as_ref().map(|release| release.env.clone()).unwrap_or_default()
-    }
-}
+use crate::records::{previews, releases, secrets};
 
 /// Prepare a preview, and mark it as ready. After a retryable error, it must be called again.
 pub(super) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
@@ -70,14 +40,20 @@ pub(super) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     if app.release.is_none() {
         configure(controller, &app, &preview, source.as_ref())?;
     }
+    let forked = source.as_ref().filter(|_| types::compose::home_of(&app).is_some());
+    let forked = forked.map(|source| project::fork(controller, &app, &preview, &source.app)).transpose()?;
     sleep::start_datastores(controller, id)?;
-    let mut note = None;
+    let mut notes = forked.as_ref().map(|forked| forked.notes.clone()).unwrap_or_default();
     if let Some(source) = source.filter(|_| !preview.settings.scrub.is_empty()) {
         sleep::wait_for_datastores(controller, id)?;
-        scrub(controller, &previews::get(&controller.store, id)?.0, &source, &preview.settings.scrub)?;
-        note = clear_traces(controller, id)?;
+        let (app, command) = (previews::get(&controller.store, id)?.0, &preview.settings.scrub);
+        match forked {
+            Some(forked) => forked.scrub(controller, &app, command)?,
+            None => steps::scrub(controller, &app, || scrub_job(controller, &app, &source, command))?,
+        }
+        notes.extend(clear_traces(controller, id)?);
     }
-    finish(controller, id, PreviewPhase::Ready, note.as_deref())
+    finish(controller, id, PreviewPhase::Ready, &notes)
 }
 
 /// Remove the original values that PostgreSQL has outside the scrubbed tables. Returns a note on the databases that this emptied.
@@ -104,8 +80,15 @@ pub(super) fn finish(
     controller: &Controller,
     id: &AppId,
     phase: PreviewPhase,
-    note: Option<&str>,
+    notes: &[String],
 ) -> Result<(), ApiError> {
+    let is_preparing = previews::get(&controller.store, id)?.1.phase == PreviewPhase::Preparing;
+    for service in previews::services(&controller.store, id)?.iter().filter(|_| is_preparing) {
+        controller.writer.commit(By::Platform, || {
+            let (app, preview) = previews::get(&controller.store, &service.id)?;
+            Ok((previews::put(Change::new(), &previews::with(app, Preview { phase, ..preview })), ()))
+        })?;
+    }
     let finished = controller.writer.commit(By::Platform, || {
         let (app, mut preview) = previews::get(&controller.store, id)?;
         let mut change = Change::new();
@@ -118,7 +101,7 @@ pub(super) fn finish(
         }
         preview.phase = phase;
         preview.used_ms = os::clock::wall().unix_millis();
-        preview.notes.extend(note.map(str::to_owned));
+        preview.notes.extend_from_slice(notes);
         Ok((previews::put(change, &previews::with(app, preview)), ()))
     });
     finished.map(drop)
@@ -137,12 +120,14 @@ fn configure(controller: &Controller, app: &App, preview: &Preview, source: Opti
             continue;
         };
         let (own, pending) = datastores::provide(controller, app, (&provider, resource), content)?;
-        pending.iter().try_for_each(|pending| copy(controller, pending))?;
+        pending.iter().try_for_each(|pending| steps::copy(controller, pending))?;
         env.extend(core::with_aliases(&model.env(), &resource.env, &own));
     }
     let mut release = first_release(controller, app, &parent, env)?;
     if let Some(source) = source {
-        fork_volumes(controller, app, &release, source)?;
+        for (mount, from) in volume_pairs(app, &release, source) {
+            steps::fork_volume(controller, app, from, mount.volume)?;
+        }
     }
     validate::release(&release)?;
     secrets::seal(controller, app, &mut release, None)?;
@@ -199,60 +184,8 @@ fn volume_pairs(app: &App, release: &Release, source: &Model) -> Vec<(VolumeMoun
     pairs
 }
 
-fn fork_volumes(controller: &Controller, app: &App, release: &Release, source: &Model) -> Result<(), ApiError> {
-    let store = &controller.store;
-    for (mount, from) in volume_pairs(app, release, source) {
-        let Some(home) = VOLUMES.get(store, &[from.as_str()])?.filter(|row| !row.value.blank) else { continue };
-        let to = [mount.volume.as_str()];
-        let blank = VolumeHome { blank: true, ..VolumeHome::on(home.value.host) };
-        // The record comes first, so that the end of the preview removes the copy.
-        let txn = Txn::new().if_present(&APPS.key(&[app.id.as_str()])).if_absent(&VOLUMES.key(&to));
-        store.txn(VOLUMES.put_in(txn, &to, &blank), Repeat::Harmless)?;
-        if let Some(own) = VOLUMES.get(store, &to)?.filter(|row| row.value.blank) {
-            copy(controller, &PendingCopy { host: own.value.host, from, to: mount.volume })?;
-        }
-    }
-    Ok(())
-}
-
-fn copy(controller: &Controller, PendingCopy { host, from, to }: &PendingCopy) -> Result<(), ApiError> {
-    let client = hosts::client(controller, host).timeout(Some(COPY_QUIET_MAX));
-    let told = |error| hosts::told(host, error);
-    for progress in client.lines(&VOLUME_FORK, &[to.as_str()], &[], from).map_err(told)? {
-        if let VolumeProgress::Volume(_) = progress.map_err(told)? {
-            return Ok(());
-        }
-    }
-    Err(ApiError::retryable(Code::Unavailable, format!("host {host} disconnected during the fork of a volume")))
-}
-
-/// Run the scrub command on the source's code, with the preview's variables and volumes.
-fn scrub(controller: &Controller, app: &App, source: &Model, command: &str) -> Result<(), ApiError> {
-    let uuid = uuid_of(&format!("{}/scrub", app.id));
-    let find = || Ok::<_, ApiError>(jobs::of_app(controller, app, true)?.into_iter().find(|job| job.uuid == uuid));
-    if find()?.is_none() {
-        let request = scrub_request(controller, app, source, command, &uuid)?;
-        let txn = Txn::new().if_absent(&ONEOFFS.key(&[&uuid])).if_present(&APPS.key(&[app.id.as_str()]));
-        controller.store.txn(view::marked(ONEOFFS.put_in(txn, &[&uuid], &request)), Repeat::Harmless)?;
-    }
-    match os::clock::wait_for(SCRUB_WAIT, || find().ok()?.filter(|job| job.state == "down")) {
-        Some(Job { exit_status: Some(0), .. }) => Ok(()),
-        Some(job) => {
-            let reason = job.reason.unwrap_or_else(|| "it ended".to_owned());
-            let log = format!("`slipway log --app {}` has its output", app.name);
-            Err(ApiError::new(Code::DeployFailed, format!("the scrub command failed: {reason}; {log}")))
-        }
-        None => Err(ApiError::retryable(Code::Timeout, "the scrub command has not ended")),
-    }
-}
-
-fn scrub_request(
-    controller: &Controller,
-    app: &App,
-    source: &Model,
-    command: &str,
-    uuid: &str,
-) -> Result<OneOff, ApiError> {
+/// The job of the scrub command: the source's code, with the preview's variables and volumes.
+fn scrub_job(controller: &Controller, app: &App, source: &Model, command: &str) -> Result<JobSpec, ApiError> {
     let code = source.release.as_ref().filter(|release| !release.artifacts.is_empty()).ok_or_else(|| {
         Fault::NothingToRun
             .error(format!("app {} has no release in which the scrub command could run", source.app.name))
@@ -273,24 +206,8 @@ fn scrub_request(
         release.env.retain(|name, _| names.contains_key(name));
         release.files.clear();
     }
-    // A slug's launcher runs one argument in a shell.
-    let shell: &[&str] = if artifacts[0].kind == ArtifactKind::Slug { &[] } else { &["/bin/sh", "-c"] };
-    let args = Vec::from_iter(shell.iter().chain([&command]).map(ToString::to_string));
-    let web = appspec::next_release::web();
-    let like = Some(&web).filter(|web| release.processes.contains_key(*web));
-    let mut spec = template::once(app, &release, &artifacts, like, &args);
-    spec.process_type = ProcessType::parse("scrub").expect("a literal that obeys the rule");
-    spec.volumes = scrubbed_volumes(controller, app, &own, source)?;
-    Ok(OneOff {
-        id: OneOff::request_id(uuid),
-        spec,
-        tags: [].into(),
-        wait_ms: u64::try_from(PLACEMENT_WAIT.as_millis()).unwrap_or(u64::MAX),
-        stop: None,
-        state: OneOffState::Pending,
-        created_ms: os::clock::wall().unix_millis(),
-        part: None,
-    })
+    let volumes = scrubbed_volumes(controller, app, &own, source)?;
+    Ok(JobSpec { volumes, ..steps::command_job(app, &release, &artifacts, command) })
 }
 
 /// The volumes of a preview that are copies of the source's. One job must be able to mount them all.

@@ -13,6 +13,7 @@ use crate::records::apps;
 use crate::records::change::{By, Change, Writer, now_text};
 use crate::records::ids::uuid_of;
 use crate::records::lookup::find_app_by_id;
+use crate::records::previews;
 use crate::records::state::Controller;
 
 /// Variables of a datastore's release.
@@ -91,10 +92,14 @@ pub(crate) fn follow_owner(
     let store = &controller.store;
     let view = datastore::view(store, resource.id.as_str())?;
     let mut is_temporary = view.as_ref().is_some_and(|view| view.wanted.temporary);
+    let mut is_shared = false;
     for user in &resource.apps {
-        is_temporary |= find_app_by_id(store, user)?.is_some_and(|row| row.value.preview.is_some());
+        let user = find_app_by_id(store, user)?.map(|row| row.value);
+        is_temporary |= user.as_ref().is_some_and(|user| user.preview.is_some());
+        // The services of one preview end together.
+        is_shared |=
+            previews::group_of(app).is_none_or(|group| user.as_ref().and_then(previews::group_of) != Some(group));
     }
-    let is_shared = !resource.apps.is_empty();
     if (is_temporary && app.preview.is_none()) || (is_shared && app.preview.is_some()) {
         return Err(not_for_previews());
     }

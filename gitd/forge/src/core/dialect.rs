@@ -146,7 +146,13 @@ impl Dialect {
             HeadStatus::Ended => "has ended. The next commit gets a new one".to_owned(),
             HeadStatus::Closed => "has ended".to_owned(),
         };
-        let url = report.url.as_ref().map(|url| format!("\n\n<{url}>")).unwrap_or_default();
+        // The name of a service comes from the pull request.
+        let item = |(service, url): (&String, &String)| format!("- `{}`: <{url}>", service.replace(['`', '\n'], ""));
+        let list = Some(Vec::from_iter(report.urls.iter().map(item)).join("\n")).filter(|list| !list.is_empty());
+        let url = list
+            .or(report.url.as_ref().map(|url| format!("<{url}>")))
+            .map(|text| format!("\n\n{text}"))
+            .unwrap_or_default();
         let (method, path) = match (self.is_gitlab(), id) {
             (true, None) => ("POST", format!("/merge_requests/{}/notes", report.target)),
             (true, Some(id)) => ("PUT", format!("/merge_requests/{}/notes/{id}", report.target)),

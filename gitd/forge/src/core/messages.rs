@@ -228,6 +228,9 @@ pub struct Report {
     pub status: HeadStatus,
     /// The URL of the app or the preview.
     pub url: Option<String>,
+    /// For a project, the URL of each service.
+    #[serde(default)]
+    pub urls: BTreeMap<String, String>,
     /// Whether the pull request's comment is written.
     pub has_comment: bool,
     /// The id of that comment, if it exists.

@@ -84,6 +84,17 @@ pub enum Ending {
     Interrupted(String),
 }
 
+/// The app that a build was for.
+#[derive(Clone, Debug)]
+pub struct Deployed {
+    /// Its name.
+    pub app: AppName,
+    /// Its URL.
+    pub url: Option<String>,
+    /// For a project, the URL of each service.
+    pub urls: BTreeMap<String, String>,
+}
+
 #[derive(Clone, Debug)]
 struct Running {
     tip: Tip,
@@ -213,8 +224,8 @@ impl Tracker {
         self.retries.remove(&target);
         self.forced.remove(&target);
         let Tip { branch, commit, is_fork, is_bot, .. } = tip.clone();
-        let Head { app, url, comment, .. } = old;
-        self.heads.insert(target, Head { branch, commit, is_fork, is_bot, app, url, comment, ..Head::default() });
+        let Head { app, url, urls, comment, .. } = old;
+        self.heads.insert(target, Head { branch, commit, is_fork, is_bot, app, url, urls, comment, ..Head::default() });
     }
 
     fn report_late(&mut self, target: Target, head: &Head) {
@@ -262,12 +273,12 @@ impl Tracker {
         is_due
     }
 
-    /// Takes the result of a build, with the name and the URL of the app that it was for, if that exists.
-    pub fn finish(&mut self, now: Instant, target: Target, ending: &Ending, app: Option<(AppName, Option<String>)>) {
+    /// Takes the result of a build, with the app that it was for, if that exists.
+    pub fn finish(&mut self, now: Instant, target: Target, ending: &Ending, app: Option<Deployed>) {
         let Some(running) = self.running.remove(&target) else { return };
         let Some(head) = self.heads.get_mut(&target) else { return };
-        if let Some((name, url)) = app {
-            (head.app, head.url) = (Some(name), url);
+        if let Some(Deployed { app, url, urls }) = app {
+            (head.app, head.url, head.urls) = (Some(app), url, urls);
         }
         let is_current = head.status == HeadStatus::Building;
         let mut built = Head { commit: running.tip.commit, ..head.clone() };
@@ -378,7 +389,7 @@ impl Tracker {
                     actions.push(Action::Cancel(*target));
                 }
             } else if !facts.previews.contains(target) && head.app.take().is_some() {
-                head.url = None;
+                (head.url, head.urls) = (None, BTreeMap::new());
                 if head.status != HeadStatus::Closed && !is_undecided(head) {
                     set(head, HeadStatus::Ended, "its preview has expired or was removed");
                 }
@@ -494,10 +505,10 @@ fn unpassed(checks: Option<&Checks>) -> Option<String> {
 }
 
 fn report(target: Target, head: &Head) -> Report {
-    let Head { branch, commit, status, url, comment, .. } = head.clone();
+    let Head { branch, commit, status, url, urls, comment, .. } = head.clone();
     let has_comment =
         target != BRANCH && (comment.is_some() || matches!(status, HeadStatus::Deployed | HeadStatus::Failed));
-    Report { target, branch, commit, status, url, has_comment, comment }
+    Report { target, branch, commit, status, url, urls, has_comment, comment }
 }
 
 #[cfg(test)]

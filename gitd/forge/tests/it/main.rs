@@ -23,6 +23,7 @@ fn poll(known: &[u64]) -> Work {
 fn report(commit: &str, comment: Option<u64>) -> Work {
     let url = Some("https://preview.test".to_owned());
     Work::Report(vec![Report {
+        urls: [].into(),
         target: 2,
         branch: "fix".to_owned(),
         commit: commit.to_owned(),

@@ -96,6 +96,9 @@ pub struct BuildResult {
     /// The artifact, if the build was asked for nothing more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact: Option<types::ArtifactId>,
+    /// The undeployed release that a build for a project's service has made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<types::ReleaseId>,
 }
 
 /// An app's git repository, and the state carried from one push to the next.

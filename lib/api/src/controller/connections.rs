@@ -117,6 +117,9 @@ pub struct Connection {
     /// The reason why commits of the branch are held back; null while they are deployed as usual.
     #[serde(default)]
     pub hold: Option<Hold>,
+    /// The caller that last changed the settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connected_by: Option<String>,
 }
 
 /// A state in which commits of the branch are not deployed automatically.
@@ -160,6 +163,18 @@ pub struct ConnectionRecord {
     /// The number of times that a user has asked for the branch's code back, after it was replaced.
     #[serde(default)]
     pub resumes: u64,
+    /// The caller that last changed the settings. A project's file acts with its permissions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connector: Option<Connector>,
+}
+
+/// The caller that made a connection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Connector {
+    /// Its name.
+    pub name: String,
+    /// Its permissions at that time, up to `app-admin`.
+    pub grant: types::access::Grant,
 }
 
 impl ConnectionRecord {
@@ -287,6 +302,9 @@ pub struct Head {
     pub app: Option<AppName>,
     /// The URL of that app.
     pub url: Option<String>,
+    /// For a project, the URL of each service.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub urls: BTreeMap<String, String>,
     /// The number of its builds that were interrupted.
     pub interruptions: u32,
     /// The status that the forge was last given for this commit.

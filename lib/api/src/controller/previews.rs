@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use types::app::Map;
 use types::preview::{Preview, PreviewSettings};
 use types::{AppId, AppName, ReleaseId};
 
@@ -37,6 +38,9 @@ pub struct PreviewSummary {
     pub state: String,
     /// Its URL, unless its route was removed.
     pub url: Option<String>,
+    /// For a project, the URL of each service.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub urls: Map,
     /// The commit that it runs.
     pub commit: Option<String>,
     /// The time at which it ends (RFC 3339).
@@ -49,8 +53,14 @@ pub struct PreviewSummary {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PreviewSettingsChange {
-    /// The names of the config variables that previews inherit.
+    /// The config variables that previews inherit: `NAME`, or `NAME=OTHER` for the value of another.
     pub inherit: Option<BTreeSet<String>>,
+    /// Variables with the URL of another app's preview of the same branch, or else of that app, as a map from name to app.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub references: Option<Map>,
+    /// For a project, the service in which `scrub` and `seed` run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
     /// The name of the app whose data is forked, or an empty string for empty data. The caller must administer that app.
     pub source: Option<String>,
     /// The shell command that scrubs forked data; empty for none. The caller must administer the source.

@@ -104,6 +104,8 @@ pub enum ComposeStarted {
     Deployment(ReleaseId, u64),
     /// A resource operation.
     Operation(String),
+    /// The copy of a service's data to its managed resource.
+    Copy,
 }
 
 /// The progress of `down`.

@@ -21,19 +21,34 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
 const PIECE_BYTES: u64 = 256 << 10;
 
 /// The result of the comparison.
-pub(super) struct Embedded {
-    pub(super) names: Vec<String>,
+pub(crate) struct Embedded {
+    pub(crate) names: Vec<String>,
     /// Whether a part of the slug could not be searched.
-    pub(super) is_partial: bool,
+    pub(crate) is_partial: bool,
 }
 
 /// Compares the config that `release` of `source` was built with to that of `target`, whose values are sealed.
-pub(super) fn find(
+pub(crate) fn find(
     controller: &Controller,
     source: &App,
     release: &Release,
     target: Option<Release>,
 ) -> Result<Embedded, ApiError> {
+    let target = target.map(|one| secrets::open(controller, one)).transpose()?.map(|one| one.env).unwrap_or_default();
+    compare(controller, source, release, &target)
+}
+
+/// Whether the code may contain a value of its build's config that `target` does not have.
+pub(crate) fn has_other_values(
+    controller: &Controller,
+    source: &App,
+    release: &Release,
+    target: &Map,
+) -> Result<bool, ApiError> {
+    compare(controller, source, release, target).map(|found| found.is_partial || !found.names.is_empty())
+}
+
+fn compare(controller: &Controller, source: &App, release: &Release, target: &Map) -> Result<Embedded, ApiError> {
     let artifacts = controller.artifacts(release)?;
     let is_built = |one: &&Artifact| one.kind == ArtifactKind::Slug || one.meta.contains_key(META_DOCKERFILE);
     let Some(artifact) = artifacts.first().filter(is_built) else {
@@ -44,13 +59,11 @@ pub(super) fn find(
         releases::outlines(&controller.store, &source.id)?.into_iter().rfind(|one| one.artifacts == release.artifacts);
     let first = first.map(|one| controller.release(one.id.as_str())).transpose()?.map(|row| row.value);
     let built = secrets::open(controller, first.unwrap_or_else(|| release.clone()))?.env;
-    let target: Map =
-        target.map(|one| secrets::open(controller, one)).transpose()?.map(|one| one.env).unwrap_or_default();
     if artifact.kind != ArtifactKind::Slug {
-        return Ok(Embedded { names: embedded_in_image(&built, &target), is_partial: false });
+        return Ok(Embedded { names: embedded_in_image(&built, target), is_partial: false });
     }
     let mut search = Search {
-        missing: values_to_find(&built, &target),
+        missing: values_to_find(&built, target),
         found: Vec::new(),
         deadline: clock::now().after(SEARCH_TIMEOUT),
     };
@@ -64,7 +77,7 @@ pub(super) fn find(
         let mut content = image::decode::decoded(&mut blob)?;
         search.read(&mut content)
     });
-    Ok(Embedded { names: embedded_in_slug(&built, &target, &search.found), is_partial: searched.is_err() })
+    Ok(Embedded { names: embedded_in_slug(&built, target, &search.found), is_partial: searched.is_err() })
 }
 
 /// A search of streams for several values. It unpacks nothing.

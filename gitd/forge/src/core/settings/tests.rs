@@ -23,6 +23,7 @@ pub(crate) fn connected() -> ConnectionRecord {
         approved: BTreeMap::new(),
         paused_by: None,
         resumes: 0,
+        connector: None,
     };
     change(&blank, json!({ "url": "https://me:secret@github.com/team/app" })).unwrap()
 }

@@ -68,7 +68,11 @@ impl World {
         if ending == Ending::Deployed || self.rng.chance(1, 2) {
             self.deploy(target, commit, position);
         }
-        let app = self.runs.contains_key(&target).then(|| ("app".parse().unwrap(), None));
+        let app = self.runs.contains_key(&target).then(|| Deployed {
+            app: "app".parse().unwrap(),
+            url: None,
+            urls: [].into(),
+        });
         self.tracker.finish(self.now, target, &ending, app);
     }
 

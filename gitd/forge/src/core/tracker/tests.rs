@@ -20,7 +20,12 @@ fn builds(actions: &[Action]) -> Vec<Target> {
 }
 
 fn deployed(tracker: &mut Tracker, target: Target) {
-    tracker.finish(START, target, &Ending::Deployed, Some(("app".parse().unwrap(), None)));
+    tracker.finish(
+        START,
+        target,
+        &Ending::Deployed,
+        Some(Deployed { app: "app".parse().unwrap(), url: None, urls: [].into() }),
+    );
 }
 
 #[test]

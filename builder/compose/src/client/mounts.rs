@@ -1,45 +1,56 @@
 //! Sorts the mounts of a service into volumes, secrets and local files, and packs the files into a layer.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use compose::{Converter, FileReference, Mount, MountKind, Project};
 use types::compose::{ComposeFiles, ComposeService, ComposeVolume};
 use types::container::FILES_DIR;
 use types::units::format_size;
 
 use super::archive::{self, Archive, Choice, Entry};
+use crate::convert::Converter;
+use crate::{FileKind, FileReference, Mount, MountKind, Project, Source};
 
 /// The most that one service mounts. Each change uploads all of it again, and the layer is built in memory.
 const BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: usize = 20_000;
 
+/// More than a secret may have, so that the controller refuses a longer one.
+const SECRET_BYTES_MAX: u64 = 1 << 20;
+
 /// Files that only keep an empty directory in git.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
 /// Whether a path is missing, or has only placeholders and other such directories that lead to a writable mount.
-fn is_missing_or_empty(project: &Project, path: &Path) -> bool {
-    let is_nothing = |entry: fs::DirEntry| {
-        let is_mounted = || project.written().any(|other| other.starts_with(entry.path()));
-        PLACEHOLDERS.iter().any(|name| entry.file_name() == *name)
-            || (is_mounted() && is_missing_or_empty(project, &entry.path()))
+fn is_missing_or_empty(source: &dyn Source, project: &Project, path: &Path) -> bool {
+    let is_nothing = |name: &std::ffi::OsStr| {
+        let is_mounted = || project.written().any(|other| other.starts_with(path.join(name)));
+        PLACEHOLDERS.iter().any(|placeholder| name == *placeholder)
+            || (is_mounted() && is_missing_or_empty(source, project, &path.join(name)))
     };
-    match fs::read_dir(path) {
-        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(is_nothing)),
-        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    match source.kind(path) {
+        Some(FileKind::Directory) => {
+            source.list(path).is_ok_and(|entries| entries.iter().all(|(name, _)| is_nothing(name)))
+        }
+        _ => is_missing(source, path),
     }
 }
 
+fn is_missing(source: &dyn Source, path: &Path) -> bool {
+    source.node(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
 /// Whether a path has no files, and a service of any profile writes to it, below it, or to such a directory above it.
-fn is_for_data(project: &Project, path: &Path) -> bool {
-    let is_related =
-        |other: &Path| other.starts_with(path) || (path.starts_with(other) && is_missing_or_empty(project, other));
-    is_missing_or_empty(project, path) && project.written().any(is_related)
+fn is_for_data(source: &dyn Source, project: &Project, path: &Path) -> bool {
+    let is_related = |other: &Path| {
+        other.starts_with(path) || (path.starts_with(other) && is_missing_or_empty(source, project, other))
+    };
+    is_missing_or_empty(source, project, path) && project.written().any(is_related)
 }
 
 /// The local directory or archive of a volume's source.
-pub(super) fn first_files(project: &Project, source: &str) -> Option<PathBuf> {
+#[must_use]
+pub fn first_files(project: &Project, source: &str) -> Option<PathBuf> {
     let of_mount = |mount: &Mount| match &mount.kind {
         MountKind::Volume { source: Some(key), .. } if key == source => project.volumes.get(key)?.from.clone(),
         MountKind::Bind { source: path } if relative(project, path) == source => Some(path.clone()),
@@ -64,12 +75,12 @@ impl Layer {
         name
     }
 
-    fn add_local(&mut self, path: &str, source: &Path) -> io::Result<()> {
-        if source.is_dir() {
+    fn add_local(&mut self, files: &dyn Source, path: &str, source: &Path) -> io::Result<()> {
+        if files.kind(source) == Some(FileKind::Directory) {
             let name = self.add(path, Entry::Directory);
-            self.archive.add_contents(&format!("{name}/"), source, FILES_MAX, |_| Choice::Include)?;
+            self.archive.add_contents(files, (&format!("{name}/"), source), FILES_MAX, |_, _| Choice::Include)?;
         } else {
-            self.add(path, Entry::file(source)?);
+            self.add(path, Entry::file(files, source)?);
         }
         if self.archive.bytes() > BYTES_MAX {
             return Err(io::Error::other(format!(
@@ -100,11 +111,17 @@ impl Layer {
     }
 }
 
+/// Whether a text has a variable that the controller resolves.
+pub(super) fn has_reference(project: &Project, text: &str) -> bool {
+    text.contains("${{")
+        && project.settings.variables.keys().any(|name| text.contains(&types::compose::reference(name)))
+}
+
 /// The content of a secret.
-pub(super) fn secret(project: &Project, reference: &FileReference) -> io::Result<String> {
+pub(super) fn secret(source: &dyn Source, project: &Project, reference: &FileReference) -> io::Result<String> {
     let object = project.secrets.get(&reference.source).cloned().unwrap_or_default();
     let Some(file) = object.file else { return Ok(object.content.unwrap_or_default()) };
-    let bytes = fs::File::open(&file).and_then(crate::support::input::bounded);
+    let bytes = source.read(&file, SECRET_BYTES_MAX);
     let bytes = bytes.map_err(|error| io::Error::other(format!("{}: {error}", file.display())))?;
     let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
     text.ok_or_else(|| {
@@ -128,7 +145,12 @@ pub(super) fn add(reader: &mut Converter<'_>, spec: &mut ComposeService) -> Opti
         let object = reader.project.configs.get(&config.source).cloned().unwrap_or_default();
         let mode = if config.mode.is_some_and(|mode| mode & 0o111 != 0) { 0o755 } else { 0o644 };
         let added = match object.file {
-            Some(file) => layer.add_local(&config.target, &file),
+            None if has_reference(reader.project, object.content.as_deref().unwrap_or_default()) => {
+                // Its value may be a secret, and a layer is not encrypted.
+                spec.secrets.extend(object.content.map(|content| (config.target.clone(), content)));
+                Ok(())
+            }
+            Some(file) => layer.add_local(reader.source, &config.target, &file),
             None => {
                 layer.add(&config.target, Entry::Text { text: object.content.unwrap_or_default(), mode });
                 Ok(())
@@ -138,12 +160,17 @@ pub(super) fn add(reader: &mut Converter<'_>, spec: &mut ComposeService) -> Opti
         note_owner(reader, &format!("configs[{index}]"), config);
     }
     for (index, reference) in reader.service.secrets.iter().enumerate() {
-        let content = reader.check(&format!("secrets[{index}]"), secret(reader.project, reference));
+        let content = reader.check(&format!("secrets[{index}]"), secret(reader.source, reader.project, reference));
         spec.secrets.extend(content.map(|content| (reference.target.clone(), content)));
         note_owner(reader, &format!("secrets[{index}]"), reference);
     }
     if layer.paths.is_empty() {
         return None;
+    }
+    if reader.service.settings.builder.is_some() {
+        let text =
+            "mounted files are only for a service without a `builder`; those of the code are in its image or slug";
+        return reader.check("volumes", Err(text));
     }
     let file = Entry::Text { text: String::new(), mode: 0o644 };
     let is_directory = |number| layer.archive.entries.get(&format!("{FILES_DIR}/{number}")) == Some(&Entry::Directory);
@@ -157,7 +184,7 @@ pub(super) fn add(reader: &mut Converter<'_>, spec: &mut ComposeService) -> Opti
         layer.add_mount_point(&path, if is_directory { &Entry::Directory } else { &file });
     }
     let mut content = Vec::new();
-    reader.check("volumes", layer.archive.write(&mut content))?;
+    reader.check("volumes", layer.archive.write(reader.source, &mut content))?;
     spec.files =
         Some(ComposeFiles { layer: archive::digest(&content), size: content.len() as u64, paths: layer.paths });
     Some(content)
@@ -172,19 +199,20 @@ fn bind(
     layer: &mut Layer,
 ) {
     let name = relative(reader.project, source);
-    let is_copied = reader.project.is_copied(source) && !source.is_file();
-    if is_copied || is_for_data(reader.project, source) {
+    let kind = reader.source.kind(source);
+    let is_copied = reader.project.is_copied(source) && kind != Some(FileKind::File);
+    if is_copied || is_for_data(reader.source, reader.project, source) {
         // A listed directory that is missing fails the upload. One inside it may never have been created.
-        let has_files = is_copied && (source.exists() || reader.project.copied.iter().any(|path| path == source));
+        let has_files = is_copied && (kind.is_some() || reader.project.copied.iter().any(|path| path == source));
         let (path, read_only) = (mount.target.clone(), mount.read_only);
         spec.volumes.push(ComposeVolume { source: Some(name), has_files, path, read_only, ..ComposeVolume::default() });
-    } else if matches!(source.try_exists(), Ok(false)) {
+    } else if is_missing(reader.source, source) {
         let text = format!("{name} does not exist, and is mounted read-only; create it, or correct the path");
         reader.check(key, Err::<(), _>(text));
     } else {
-        let added = layer.add_local(&mount.target, source);
+        let added = layer.add_local(reader.source, &mount.target, source);
         let copy = format!("add `x-slipway: {{copy: [{name}]}}` to make it a volume that starts with its files");
-        let may_be_copied = source.is_dir() && source != reader.project.directory;
+        let may_be_copied = kind == Some(FileKind::Directory) && source != reader.project.directory;
         let hint =
             if may_be_copied { copy.as_str() } else { "use a named volume for data, or copy the files into the image" };
         reader.check(key, added.map_err(|error| io::Error::other(format!("{error}; {hint}"))));

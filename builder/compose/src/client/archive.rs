@@ -1,7 +1,6 @@
 //! Tar archives of local files that depend only on their names, contents and modes, so that equal files have equal digests.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -9,6 +8,8 @@ use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 use tar::{EntryType, Header};
 use types::Digest;
+
+use crate::{FileNode, Source};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Entry {
@@ -20,7 +21,7 @@ pub(super) enum Entry {
 
 /// Entries by their paths, with `/` between the parts.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Archive {
+pub struct Archive {
     pub(super) entries: BTreeMap<String, Entry>,
 }
 
@@ -37,60 +38,48 @@ fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// All users of a job can read the files, whoever owns them here.
-#[cfg(unix)]
-fn mode(metadata: &fs::Metadata) -> u32 {
-    if std::os::unix::fs::PermissionsExt::mode(&metadata.permissions()) & 0o111 == 0 { 0o644 } else { 0o755 }
-}
-
-/// Without modes every file is executable, as with Docker.
-#[cfg(not(unix))]
-fn mode(_: &fs::Metadata) -> u32 {
-    0o755
-}
-
 impl Entry {
+    /// All users of a job can read the files, whoever owns them here.
+    fn of(path: PathBuf, node: FileNode) -> Option<Entry> {
+        Some(match node {
+            FileNode::Directory => Entry::Directory,
+            FileNode::Link(target) => Entry::Link(target),
+            FileNode::File { size, is_executable } => {
+                Entry::File { path, size, mode: if is_executable { 0o755 } else { 0o644 } }
+            }
+            FileNode::Other => return None,
+        })
+    }
+
     /// A regular file, after following links.
-    pub(super) fn file(path: &Path) -> io::Result<Entry> {
-        let metadata = fs::metadata(path).map_err(at(path))?;
-        if !metadata.is_file() {
-            return Err(at(path)(io::Error::other("it is not a regular file")));
-        }
-        Ok(Entry::File { path: path.to_owned(), size: metadata.len(), mode: mode(&metadata) })
+    pub(super) fn file(source: &dyn Source, path: &Path) -> io::Result<Entry> {
+        let entry = Entry::of(path.to_owned(), source.node(path).map_err(at(path))?);
+        entry
+            .filter(|entry| matches!(entry, Entry::File { .. }))
+            .ok_or_else(|| at(path)(io::Error::other("it is not a regular file")))
     }
 }
 
 impl Archive {
-    /// Add the contents of a directory below `prefix`, without `.git`, sockets and pipes. `choose` gets paths within the directory.
+    /// Add the contents of a directory below `prefix`, without `.git`, sockets and pipes. `choose` gets paths within
+    /// the directory, and whether they are directories.
     pub(super) fn add_contents(
         &mut self,
-        prefix: &str,
-        root: &Path,
+        source: &dyn Source,
+        (prefix, root): (&str, &Path),
         entries_max: usize,
-        choose: impl Fn(&str) -> Choice,
+        mut choose: impl FnMut(&str, bool) -> Choice,
     ) -> io::Result<()> {
         let mut directories = vec![String::new()];
         while let Some(parent) = directories.pop() {
             let directory = root.join(&parent);
-            for found in fs::read_dir(&directory).map_err(at(&directory))? {
-                let path = found.map_err(at(&directory))?.path();
-                let name = path
-                    .file_name()
-                    .and_then(|name| name.to_str())
-                    .ok_or_else(|| at(&path)(io::Error::other("its name is not UTF-8")))?;
-                let relative = format!("{parent}{name}");
-                let choice = if name == ".git" { Choice::Skip } else { choose(&relative) };
-                if choice == Choice::Skip {
-                    continue;
-                }
-                let kind = fs::symlink_metadata(&path).map_err(at(&path))?.file_type();
-                let entry = match () {
-                    () if kind.is_dir() => Entry::Directory,
-                    () if kind.is_symlink() => Entry::Link(fs::read_link(&path).map_err(at(&path))?),
-                    () if kind.is_file() => Entry::file(&path)?,
-                    () => continue,
-                };
-                directories.extend(kind.is_dir().then(|| format!("{relative}/")));
+            for (name, node) in source.list(&directory).map_err(at(&directory))? {
+                let path = directory.join(&name);
+                let name = name.to_str().ok_or_else(|| at(&path)(io::Error::other("its name is not UTF-8")))?;
+                let (relative, is_directory) = (format!("{parent}{name}"), node == FileNode::Directory);
+                let choice = if name == ".git" { Choice::Skip } else { choose(&relative, is_directory) };
+                let Some(entry) = Entry::of(path, node).filter(|_| choice != Choice::Skip) else { continue };
+                directories.extend(is_directory.then(|| format!("{relative}/")));
                 if choice == Choice::Include {
                     self.entries.insert(format!("{prefix}{relative}"), entry);
                 }
@@ -103,7 +92,8 @@ impl Archive {
     }
 
     /// The size of all contents in bytes.
-    pub(super) fn bytes(&self) -> u64 {
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
         let size = |entry: &Entry| match entry {
             Entry::File { size, .. } => *size,
             Entry::Text { text, .. } => text.len() as u64,
@@ -112,7 +102,8 @@ impl Archive {
         self.entries.values().map(size).sum()
     }
 
-    pub(super) fn write(&self, out: impl Write) -> io::Result<()> {
+    /// Write the tar.
+    pub fn write(&self, source: &dyn Source, out: impl Write) -> io::Result<()> {
         let mut builder = tar::Builder::new(out);
         for (name, entry) in &self.entries {
             let header = |kind, mode, size| {
@@ -137,7 +128,7 @@ impl Archive {
                     text.as_bytes(),
                 )?,
                 Entry::File { path, size, mode } => {
-                    let mut content = fs::File::open(path).map_err(at(path))?.take(*size);
+                    let mut content = source.open(path).map_err(at(path))?.take(*size);
                     builder
                         .append_data(&mut header(EntryType::Regular, *mode, *size), name, &mut content)
                         .map_err(at(path))?;
@@ -151,9 +142,9 @@ impl Archive {
     }
 
     /// The digest of the archive followed by `more`.
-    pub(super) fn digest(&self, more: &[u8]) -> io::Result<Digest> {
+    pub(super) fn digest(&self, source: &dyn Source, more: &[u8]) -> io::Result<Digest> {
         let mut hash = Hasher(Sha256::new());
-        self.write(&mut hash)?;
+        self.write(source, &mut hash)?;
         Ok(finish(hash.0.chain_update(more)))
     }
 }

@@ -7,10 +7,12 @@ use types::process::normal_path;
 
 /// The decision for a path below a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
+    /// Included.
     Included,
     /// Excluded, but an exception may bring back some of its contents.
     PartlyExcluded,
+    /// Excluded with all of its contents.
     Excluded,
 }
 
@@ -21,11 +23,12 @@ struct Rule {
     is_exception: bool,
 }
 
-pub(crate) struct Rules(Vec<Rule>);
+/// The rules of one file.
+pub struct Rules(Vec<Rule>);
 
 impl Rules {
     /// Unlike those of git, the patterns start at the root, and an exception can bring back a file of an excluded directory.
-    pub(crate) fn parse(text: &str) -> io::Result<Rules> {
+    pub fn parse(text: &str) -> io::Result<Rules> {
         let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#')).map(str::trim);
         let rule = |line: &str| {
             let pattern = normal_path(line.strip_prefix('!').unwrap_or(line).trim());
@@ -39,7 +42,7 @@ impl Rules {
     }
 
     /// `path` is relative to the context, with `/` between its parts.
-    pub(crate) fn verdict(&self, path: &str) -> Verdict {
+    pub fn verdict(&self, path: &str) -> Verdict {
         let rules = &self.0;
         let last = rules.iter().rposition(|rule| rule.matcher.matched_path_or_any_parents(path, false).is_ignore());
         let Some(last) = last.filter(|last| !rules[*last].is_exception) else { return Verdict::Included };

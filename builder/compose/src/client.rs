@@ -1,0 +1,286 @@
+//! Deploys a project: reads its files, asks the controller for the plan, and supplies the images and files that a run orders.
+//!
+//! The command line, the dashboard and the git receiver differ only in their [`Supplier`].
+
+mod archive;
+mod context;
+mod hints;
+mod images;
+mod manifest;
+mod mounts;
+mod request;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::controller::{self as endpoints, BuildResult, PullPolicy};
+use image::{Reference, names};
+use rpc::client::Body;
+use rpc::{CallError, Client};
+use types::app::{App, Artifact};
+use types::compose::{ComposeAction, ComposeEvent, ComposeFilesOrder, ComposeImageOrder, ComposePlan, ComposeStatus};
+use types::{ApiError, AppName, ArtifactId, Code, Fault, ReleaseId};
+
+pub use self::archive::Archive;
+pub use self::hints::build_hint;
+pub use self::mounts::first_files;
+pub use self::request::{Flags, Request};
+use crate::Project;
+
+/// The temporary errors after which a run is followed again. Each restart of a controller causes one.
+const REFUSALS_MAX: u32 = 10;
+
+/// The attempts to reach the controller again, and the pause between them.
+const RETRIES_MAX: u32 = 120;
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The build of one service.
+#[derive(Clone, Copy, Debug)]
+pub struct BuildRequest<'a> {
+    /// The service.
+    pub service: &'a str,
+    /// Its app.
+    pub app: &'a AppName,
+    /// The release with the build's settings.
+    pub release: &'a ReleaseId,
+    /// The files.
+    pub archive: &'a Archive,
+    /// Whether to build without the cache.
+    pub no_cache: bool,
+}
+
+/// The caller's part of a deployment.
+pub trait Supplier {
+    /// Its errors.
+    type Error: From<ApiError> + From<CallError>;
+
+    /// The controller, with the caller's permissions.
+    fn controller(&self) -> &Client;
+
+    /// Shows a line of progress.
+    fn note(&self, line: &str);
+
+    /// Puts a text before an error.
+    fn context(error: Self::Error, text: String) -> Self::Error;
+
+    /// Gets an image for an app.
+    fn pull(&self, app: &AppName, name: &Reference, policy: PullPolicy) -> Result<ArtifactId, Self::Error>;
+
+    /// Builds a service. The result has no error.
+    fn build(&self, build: &BuildRequest<'_>) -> Result<BuildResult, Self::Error>;
+
+    /// Uploads the first files of a volume.
+    fn fill(&self, order: &ComposeFilesOrder) -> Result<(), Self::Error> {
+        let error = Fault::Validation
+            .error(format!("the volume {} starts with local files, which only the command line uploads", order.volume));
+        Err(error.hint("run `slipway compose up` once in the directory that has them").into())
+    }
+
+    /// The controller as it is called for the upload of mounted files.
+    fn uploader(&self) -> &Client {
+        self.controller()
+    }
+
+    /// The image that a name means in an app, if the cluster has it.
+    fn stored(&self, app: &App, name: &Reference) -> Result<Option<Artifact>, Self::Error> {
+        Ok(names::find(name, &self.controller().call(&endpoints::APP_IMAGES, &[app.id.as_str()], &())?.images).cloned())
+    }
+
+    /// Called every few seconds while the run with this id is followed. An error ends the deployment.
+    fn tick(&self, _run: &str) -> Result<(), ApiError> {
+        Ok(())
+    }
+
+    /// Repeats `follow` until the run with this id has ended, also while the controller is away.
+    fn await_end<T>(
+        &self,
+        _plan: &ComposePlan,
+        _run: &str,
+        mut follow: impl FnMut() -> Result<T, CallError>,
+    ) -> Result<T, Self::Error> {
+        let mut retries = 0..RETRIES_MAX;
+        loop {
+            match follow() {
+                Err(CallError::Refused(error)) if !error.retryable => return Err(error.into()),
+                Err(_) if retries.next().is_some() => os::clock::pause(RETRY_INTERVAL),
+                outcome => return Ok(outcome?),
+            }
+        }
+    }
+}
+
+/// A project on its way to the cluster.
+pub struct Deployment<'a, S> {
+    /// The caller.
+    pub supplier: &'a S,
+    /// The name of the project in the cluster. That of a preview differs from the files'.
+    pub name: &'a str,
+    /// The files.
+    pub project: &'a Project,
+    /// The request.
+    pub request: Request,
+}
+
+enum Outcome {
+    Images(BTreeMap<String, ComposeImageOrder>),
+    Files(ComposeFilesOrder),
+    Done(Vec<ComposeStatus>),
+}
+
+impl<S: Supplier> Deployment<'_, S> {
+    /// Checks the request, and returns its differences from the cluster. `services` are those that the project has.
+    ///
+    /// # Errors
+    /// If the controller refuses it.
+    pub fn plan(&mut self, services: &[ComposeStatus]) -> Result<ComposePlan, S::Error> {
+        if self.request.project.promotes.is_some() {
+            return Ok(self.ask()?);
+        }
+        images::find(self.supplier, (self.name, self.project), services, &mut self.request)?;
+        let plan = self.ask()?;
+        // A preview may get the images of its project.
+        if self.name == self.project.name {
+            images::check(self.supplier, self.project, &plan, &self.request)?;
+        }
+        Ok(plan)
+    }
+
+    /// An earlier controller refuses the names of volumes, `on-failure` and the copy of data. It gets the request without them.
+    fn ask(&mut self) -> Result<ComposePlan, CallError> {
+        loop {
+            let error =
+                match self.supplier.controller().call(&endpoints::COMPOSE_PLAN, &[self.name], &self.request.project) {
+                    Err(CallError::Refused(error)) if error.message.contains("unknown field `") => error,
+                    outcome => return outcome,
+                };
+            let (project, message) = (&mut self.request.project, error.message.as_str());
+            let unchanged = project.clone();
+            project.copies_data &= !message.contains("field `copies_data`");
+            for service in project.services.values_mut() {
+                service.restarts_on_failure &= !message.contains("field `restarts_on_failure`");
+                let named = service
+                    .volumes
+                    .iter_mut()
+                    .filter(|mount| !mount.source.as_ref().is_some_and(|source| source.contains('/')));
+                named.filter(|_| message.contains("field `name`")).for_each(|mount| mount.name = None);
+            }
+            if *project == unchanged {
+                return Err(CallError::Refused(
+                    error.hint("the cluster's version lacks a key of this file; `slipway upgrade` upgrades it"),
+                ));
+            }
+        }
+    }
+
+    /// The plan as users see it, with a possible deployment of each service whose tag is still to be checked.
+    #[must_use]
+    pub fn shown(&self, plan: &ComposePlan) -> ComposePlan {
+        match self.request.project.promotes {
+            Some(_) => plan.clone(),
+            None => images::with_tag_checks(self.project, self.request.flags.pull, plan.clone()),
+        }
+    }
+
+    /// Applies the plan, and returns the services.
+    ///
+    /// # Errors
+    /// If a pull, a build or the run fails.
+    pub fn apply(&mut self, plan: &ComposePlan) -> Result<Vec<ComposeStatus>, S::Error> {
+        images::forget_movable(self.project, self.request.flags.pull, &mut self.request);
+        for change in plan.services.iter().filter(|change| !change.managed) {
+            let is_needed = matches!(change.action, ComposeAction::Create | ComposeAction::Deploy);
+            if let Some((digest, content)) = self.request.layers.get(&change.service).filter(|_| is_needed) {
+                let (upload, headers) = (&endpoints::LAYER_CREATE, [("Content-Type", "application/x-tar")]);
+                self.supplier.uploader().request(
+                    &upload.method,
+                    &upload.fill(&[digest.as_str()]),
+                    &headers,
+                    Body::Bytes(content),
+                )?;
+            }
+        }
+        let mut uploaded = Vec::new();
+        loop {
+            let outcome = self.follow(plan)?;
+            self.request.project.expects = None;
+            match outcome {
+                Outcome::Done(services) => return Ok(services),
+                Outcome::Files(order) if uploaded.contains(&order) => {
+                    let text = format!("the volume {} was filled, but the project does not find it", order.volume);
+                    return Err(Fault::Validation.error(text).hint("give the volume another name").into());
+                }
+                Outcome::Files(order) => {
+                    self.supplier.fill(&order)?;
+                    uploaded.push(order);
+                }
+                Outcome::Images(orders) => {
+                    images::provide(self.supplier, (self.project, plan), &orders, &mut self.request)?
+                }
+            }
+        }
+    }
+
+    fn follow(&self, plan: &ComposePlan) -> Result<Outcome, S::Error> {
+        let (id, controller) = (os::entropy::uuid(), self.supplier.controller().clone().timeout(None));
+        let (mut seen, mut refusals) = (0_u64, 0);
+        self.supplier.await_end(plan, &id, || {
+            let query = [("id", id.as_str()), ("seen", &seen.to_string())];
+            for event in controller.lines(&endpoints::COMPOSE_UP, &[self.name], &query, &self.request.project)? {
+                match event {
+                    Ok(ComposeEvent::Progress { service, text }) if !text.is_empty() => {
+                        seen += 1;
+                        self.supplier.note(&format!("{service}: {text}"));
+                    }
+                    Ok(ComposeEvent::Images(orders)) => return Ok(Outcome::Images(orders)),
+                    Ok(ComposeEvent::Files(order)) => return Ok(Outcome::Files(order)),
+                    Ok(ComposeEvent::Done(services)) => return Ok(Outcome::Done(services)),
+                    // A keep-alive, or an event of a newer version.
+                    Ok(_) | Err(CallError::Decode { .. }) => {}
+                    // A controller of 103bc085 begins again with each request, and may end each run with the same temporary error.
+                    Err(CallError::Refused(error)) => {
+                        refusals += 1;
+                        return Err(CallError::Refused(ApiError {
+                            retryable: error.retryable && refusals < REFUSALS_MAX,
+                            ..error
+                        }));
+                    }
+                    Err(error) => return Err(error),
+                }
+                self.supplier.tick(&id).map_err(CallError::Refused)?;
+            }
+            let lost = "the connection to the controller was lost before the project was deployed";
+            Err(CallError::Refused(ApiError::retryable(Code::Unavailable, lost)))
+        })
+    }
+}
+
+/// One line for each service, and more for its notes. Those of an unchanged one were shown when it was deployed, but a warning stays.
+#[must_use]
+pub fn describe(plan: &ComposePlan) -> Vec<String> {
+    let width = plan.services.iter().map(|change| change.service.len()).max().unwrap_or(0);
+    let mut lines = vec![format!("Project {}", plan.project)];
+    for change in &plan.services {
+        let word = match change.action {
+            ComposeAction::Create => "create",
+            ComposeAction::Deploy => "deploy",
+            ComposeAction::Update => "update",
+            ComposeAction::Unchanged => "unchanged",
+            ComposeAction::Orphan => "orphan",
+            ComposeAction::Stop => "stop",
+            ComposeAction::Remove => "remove",
+        };
+        let changes =
+            if change.changes.is_empty() { String::new() } else { format!(": {}", change.changes.join(", ")) };
+        lines.push(format!("  {:width$}  {word} {}{changes}", change.service, change.app));
+        let drift = (!change.drift.is_empty()).then(|| {
+            format!(
+                "drift: the file owns these, so a command's changes to them are undone: {}",
+                change.drift.join(", ")
+            )
+        });
+        let is_kept = |note: &&String| note.starts_with("warning: keeps") || note.starts_with("warning: its datastore");
+        let notes = change.notes.iter().filter(|note| change.action != ComposeAction::Unchanged || is_kept(note));
+        lines.extend(drift.iter().chain(notes).map(|note| format!("  {:width$}    {note}", "")));
+    }
+    lines
+}

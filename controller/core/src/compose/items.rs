@@ -1,0 +1,277 @@
+//! The settings of an app that are not in its release, as items that are set and unset one by one.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use stdx::IntoTree as _;
+use types::app::{App, Autoscale, Strategy};
+use types::compose::{ProjectPreviews, RouteSettings, ServiceSettings, TaskSettings};
+use types::retention::{ClusterRetention, Retention};
+use types::rollout::Rollout;
+use types::route::{Policy, Route, RouteKind};
+use types::{ApiError, AppName, ProcessType, TaskName};
+
+use super::owned::{Owned, fingerprint};
+use super::schedule::{Phase, ServicePlan, Step};
+use super::state::Member;
+use super::target::rollout;
+use crate::{retention, validate};
+
+/// One setting, in its normal form.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Item {
+    /// The deployment strategy.
+    Strategy(Strategy),
+    /// The timeout of each step of a deployment.
+    DeployTimeout(u32),
+    /// The rollout settings.
+    Rollout(Rollout),
+    /// The retention settings.
+    Keep(Retention),
+    /// A link to an app outside the project.
+    Link(AppName),
+    /// A route.
+    Route(Box<RouteSettings>),
+    /// A task.
+    Task(TaskName, Box<TaskSettings>),
+    /// The autoscaling of a process type.
+    Autoscale(ProcessType, Autoscale),
+    /// The idle time of a process type.
+    Idle(ProcessType, u32),
+    /// The host timeout of a process type, or of the app.
+    HostTimeout(Option<ProcessType>, u32),
+    /// The standby of a volume, with the loss that it accepts.
+    Standby(String, u32),
+    /// The settings of previews.
+    Previews(Box<ProjectPreviews>),
+}
+
+/// A single string is a shell command. The launcher of a slug does that by itself.
+pub(super) fn words(command: &[String], is_image: bool) -> Vec<String> {
+    match command {
+        [line] if is_image && line.contains(char::is_whitespace) => ["/bin/sh", "-c", line].map(String::from).into(),
+        _ => command.to_vec(),
+    }
+}
+
+impl Item {
+    /// The name of the setting. An app has one item for each.
+    #[must_use]
+    pub fn key(&self) -> String {
+        match self {
+            Item::Strategy(_) => "strategy".into(),
+            Item::DeployTimeout(_) => "deploy_timeout".into(),
+            Item::Rollout(_) => "rollout".into(),
+            Item::Keep(_) => "keep".into(),
+            Item::Link(app) => format!("link to {app}"),
+            Item::Route(route) if route.kind == RouteKind::Tcp => format!("route tcp:{}", route.port),
+            Item::Route(route) if route.domain.is_empty() => format!("route URL{}", route.path),
+            Item::Route(route) => format!("route {}{}", route.domain, route.path),
+            Item::Task(name, _) => format!("task {name}"),
+            Item::Autoscale(kind, _) => format!("autoscaling of {kind}"),
+            Item::Idle(kind, _) => format!("idle time of {kind}"),
+            Item::HostTimeout(None, _) => "host timeout".into(),
+            Item::HostTimeout(Some(kind), _) => format!("host timeout of {kind}"),
+            Item::Standby(volume, _) => format!("standby of {volume}"),
+            Item::Previews(_) => "previews".into(),
+        }
+    }
+
+    /// The items in an app's own record, except for its previews.
+    pub fn of_app(app: &App) -> impl Iterator<Item = Item> {
+        let own = [
+            Item::Strategy(app.strategy),
+            Item::DeployTimeout(app.deploy_timeout),
+            Item::Rollout(app.rollout.clone()),
+            Item::Keep(app.keep),
+        ];
+        let autoscale = app.autoscale.iter().map(|(kind, rule)| Item::Autoscale(kind.clone(), *rule));
+        own.into_iter()
+            .chain(autoscale)
+            .chain(app.wake.iter().map(|(kind, wake)| Item::Idle(kind.clone(), wake.idle_s)))
+    }
+
+    /// The item of a route. `own_domain` is that of the app's URL.
+    #[must_use]
+    pub fn of_route(app: &App, own_domain: &str, route: Route) -> Item {
+        let process = route.service.as_str().strip_prefix(&format!("{}-", app.service_prefix()));
+        Item::Route(Box::new(RouteSettings {
+            kind: route.kind,
+            domain: if route.domain == own_domain { String::new() } else { route.domain },
+            path: if route.path == "/" { String::new() } else { route.path },
+            port: route.port,
+            process: process.filter(|kind| *kind != "web").and_then(|kind| kind.parse().ok()),
+            https_only: (route.kind == RouteKind::Http).then_some(route.policy.https_only),
+            sticky: route.sticky,
+            leader: route.leader,
+            disable_keep_alives: route.disable_keep_alives,
+            drain_backends: (!route.drain_backends).then_some(false),
+            policy: Policy { https_only: false, maintenance: false, weights: BTreeMap::new(), ..route.policy },
+        }))
+    }
+
+    /// The item of a task.
+    #[must_use]
+    pub fn of_task(name: TaskName, task: TaskSettings) -> Item {
+        let (parts, parallel) = (task.parts.filter(|parts| *parts != 1), task.parallel.filter(|jobs| *jobs != 10));
+        Item::Task(name, Box::new(TaskSettings { parts, parallel, ..task }))
+    }
+
+    /// Whether an app that has `actual` needs no change.
+    fn is_met_by(&self, actual: &Item) -> bool {
+        match (self, actual) {
+            (Item::Route(wanted), Item::Route(actual)) if wanted.https_only.is_none() => {
+                **wanted == RouteSettings { https_only: None, ..(**actual).clone() }
+            }
+            _ => self == actual,
+        }
+    }
+
+    /// The phases in which it is unset and set. The route of a path needs that of its domain.
+    fn phases(&self) -> (Phase, Phase) {
+        match self {
+            Item::Route(route) if route.path.is_empty() => (Phase::Withdraw, Phase::Publish),
+            Item::Route(_) | Item::Standby(..) | Item::Previews(_) => (Phase::Finish, Phase::Settle),
+            Item::Link(_) => (Phase::Finish, Phase::Prepare),
+            Item::Task(..) | Item::Autoscale(..) | Item::Idle(..) | Item::HostTimeout(..) => {
+                (Phase::Prepare, Phase::Settle)
+            }
+            _ => (Phase::Prepare, Phase::Prepare),
+        }
+    }
+}
+
+fn route(wanted: &RouteSettings) -> Result<Item, ApiError> {
+    let mut route = wanted.clone();
+    if route.policy.maintenance || !route.policy.weights.is_empty() {
+        let error = ApiError::invalid("routes", "cannot set `maintenance` or `weights`");
+        return Err(error.hint("`slipway maintenance` and `slipway route` set them, and the file leaves them alone"));
+    }
+    route.policy.check(route.kind)?;
+    route.https_only = route.https_only.or(core::mem::take(&mut route.policy.https_only).then_some(true));
+    route.policy.https_only = false;
+    route.drain_backends = route.drain_backends.filter(|drains| !drains);
+    route.process = route
+        .process
+        .filter(|kind| kind.as_str() != "web")
+        .map(|kind| kind.as_str().to_ascii_lowercase().parse().unwrap_or(kind));
+    match route.kind {
+        RouteKind::Tcp
+            if route.port == 0 || !route.domain.is_empty() || !route.path.is_empty() || route.https_only.is_some() =>
+        {
+            return Err(ApiError::invalid(
+                "routes",
+                "has a TCP route, which needs a `port` and has no domain, path or https_only",
+            ));
+        }
+        RouteKind::Tcp => {}
+        RouteKind::Http if route.port != 0 => {
+            return Err(ApiError::invalid("routes", "has a `port`, which needs `type: tcp`"));
+        }
+        RouteKind::Http => {
+            if !route.domain.is_empty() {
+                route.domain = validate::domain(&route.domain)?;
+            }
+            route.path = Some(validate::path(&route.path)?).filter(|path| path != "/").unwrap_or_default();
+        }
+    }
+    Ok(Item::Route(Box::new(route)))
+}
+
+/// The items of a service's settings. `main` is its main process type.
+pub(super) fn wanted(settings: &ServiceSettings, main: &ProcessType, is_image: bool) -> Result<Vec<Item>, ApiError> {
+    let rollout = settings.rollout.as_ref().map(|change| change.over(&rollout()));
+    rollout.iter().try_for_each(|rollout| validate::rollout(rollout, settings.strategy.unwrap_or_default()))?;
+    settings.deploy_timeout.map(validate::deploy_timeout).transpose()?;
+    settings
+        .keep
+        .map(|apps| retention::check(&ClusterRetention { apps, ..ClusterRetention::default() }))
+        .transpose()?;
+    let mut items = Vec::from_iter(settings.strategy.map(Item::Strategy));
+    items.extend(settings.deploy_timeout.map(Item::DeployTimeout));
+    items.extend(rollout.map(Item::Rollout));
+    items.extend(settings.keep.map(|keep| Item::Keep(keep.over(&Retention::default()))));
+    items.extend(settings.links.iter().cloned().map(Item::Link));
+    items.extend(settings.routes.iter().map(route).collect::<Result<Vec<_>, _>>()?);
+    items.extend(settings.tasks.iter().map(|(name, task)| {
+        Item::of_task(name.clone(), TaskSettings { command: words(&task.command, is_image), ..task.clone() })
+    }));
+    let others = settings.processes.iter().map(|(kind, own)| (kind, own.autoscale, own.idle_s));
+    for (kind, autoscale, idle_s) in [(main, settings.autoscale, settings.idle_s)].into_iter().chain(others) {
+        autoscale.as_ref().map(validate::autoscale).transpose()?;
+        idle_s.map(|idle_s| validate::idle("idle_s", idle_s)).transpose()?;
+        items.extend(autoscale.map(|rule| Item::Autoscale(kind.clone(), rule)));
+        items.extend(idle_s.map(|idle_s| Item::Idle(kind.clone(), idle_s)));
+    }
+    let timeouts = settings.processes.iter().map(|(kind, own)| (Some(kind.clone()), own.host_timeout_s));
+    let timeouts = [(None, settings.host_timeout_s)].into_iter().chain(timeouts);
+    items.extend(timeouts.filter_map(|(kind, seconds)| Some(Item::HostTimeout(kind, seconds?))));
+    items.extend(settings.standbys.iter().map(|(volume, standby)| Item::Standby(volume.clone(), standby.max_loss_s)));
+    Ok(items)
+}
+
+impl ServicePlan {
+    /// Add the steps that give the app these items, and take away those that the file has stopped naming. `owned` gets their keys.
+    pub(super) fn set_items(
+        &mut self,
+        member: Option<&Member>,
+        wanted: Vec<Item>,
+        owned: &mut Owned,
+    ) -> Result<(), ApiError> {
+        let before = Owned::of(member);
+        let mut actual = member.iter().flat_map(|member| &member.items).map(|item| (item.key(), item)).into_map();
+        let mut seen = BTreeMap::new();
+        for item in wanted {
+            let key = item.key();
+            match seen.insert(key.clone(), item.clone()) {
+                Some(other) if other != item => {
+                    return Err(ApiError::invalid("x-slipway", &format!("sets the {key} twice")));
+                }
+                Some(_) => continue,
+                None => {}
+            }
+            let value = Some(fingerprint(&item));
+            owned.insert(&key, value);
+            if actual.remove(&key).is_none_or(|actual| !item.is_met_by(actual)) {
+                let is_stopped = matches!(item, Item::Idle(..)) && member.is_some_and(|member| !member.is_on());
+                self.change.drift.extend((before.value(&key) == value && !is_stopped).then(|| key.to_string()));
+                self.add(item.phases().1, Step::Set(item), &key);
+            }
+        }
+        for (key, item) in actual.into_iter().filter(|(key, item)| before.has(key) && !is_reset(item)) {
+            self.add(item.phases().0, Step::Unset(item.clone()), &format!("no {key}"));
+        }
+        Ok(())
+    }
+}
+
+/// Whether an item that an app always has is at its default.
+pub(super) fn is_reset(item: &Item) -> bool {
+    match item {
+        Item::Route(route) => **route == RouteSettings { https_only: route.https_only, ..RouteSettings::default() },
+        _ => item.default_value().as_ref() == Some(item),
+    }
+}
+
+impl Item {
+    /// The timeout of each step of a deployment in a new app. It covers the download of a large image by a host.
+    pub const DEPLOY_TIMEOUT_S: u32 = 600;
+
+    /// The value that takes the place of an item that an app always has.
+    #[must_use]
+    pub fn default_value(&self) -> Option<Item> {
+        Some(match self {
+            Item::Strategy(_) => Item::Strategy(Strategy::default()),
+            Item::DeployTimeout(_) => Item::DeployTimeout(Item::DEPLOY_TIMEOUT_S),
+            Item::Rollout(_) => Item::Rollout(rollout()),
+            Item::Keep(_) => Item::Keep(Retention::default()),
+            Item::Route(route) if route.kind == RouteKind::Http && route.domain.is_empty() && route.path.is_empty() => {
+                Item::Route(Box::default())
+            }
+            _ => return None,
+        })
+    }
+}

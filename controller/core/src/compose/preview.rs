@@ -1,0 +1,152 @@
+//! The previews of a project: the limits of their files, and the variables with which their data is scrubbed.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use stdx::IntoTree as _;
+use types::app::{App, Map};
+use types::compose::{
+    Builder, ComposeProject, ComposeService, DatastoreSettings, META_HOSTS, ProcessSettings, ServiceSettings, hosts,
+};
+use types::preview::Preview;
+use types::provider::Resource;
+
+use super::managed::Login;
+use super::ports::{self, META_PUBLISHED};
+use super::state::{META_MANAGED, META_VOLUMES};
+
+/// The project that a preview runs for a request. Everything that reaches or names something outside the preview is left out.
+///
+/// Each struct is rebuilt from its fields, so that a new field does not compile until it is decided here.
+#[must_use]
+pub fn confine(project: &ComposeProject, preview: &Preview) -> (ComposeProject, BTreeMap<String, Vec<String>>) {
+    let mut notes = BTreeMap::new();
+    let mut services = project.services.clone();
+    for (name, service) in &mut services {
+        let left_out = confine_service(service, preview);
+        notes.extend(
+            (!left_out.is_empty())
+                .then(|| (name.clone(), [format!("a preview leaves out its {}", left_out.join(", "))].into())),
+        );
+    }
+    let confined = ComposeProject {
+        services,
+        disabled: project.disabled.clone(),
+        managed: project.managed.clone(),
+        remove_orphans: true,
+        deletes_data: true,
+        adopts: false,
+        copies_data: false,
+        variables: project.variables.clone(),
+        values: Map::new(),
+        previews: None,
+        environment: project.environment.clone(),
+        promotes: None,
+        revision: project.revision.clone(),
+        expects: project.expects.clone(),
+    };
+    (confined, notes)
+}
+
+fn confine_service(service: &mut ComposeService, preview: &Preview) -> Vec<&'static str> {
+    let old = core::mem::take(&mut service.settings);
+    let http = ports::http_port(service).map(|port| port.target);
+    let is_tcp = |port: &types::compose::ComposePort| Some(port.target) != http && !port.is_private;
+    let has_host_port = |process: &ProcessSettings| process.ports.iter().flatten().any(|port| port.host_port.is_some());
+    let left_out = [
+        ("app name", old.app.is_some()),
+        ("routes", !old.routes.is_empty()),
+        ("TCP ports", service.ports.iter().any(is_tcp)),
+        ("host ports", old.processes.values().any(has_host_port)),
+        ("links", !old.links.is_empty()),
+        ("tasks", !old.tasks.is_empty() && !preview.settings.cron),
+        ("first files of volumes", service.volumes.iter().any(|volume| volume.has_files)),
+    ];
+    service.ports.iter_mut().filter(|port| is_tcp(port)).for_each(|port| port.is_private = true);
+    service.volumes.iter_mut().for_each(|volume| (volume.has_files, volume.standby) = (false, None));
+    service.replicas = service.replicas.map(|count| count.min(1));
+    let has_domain = old.routes.iter().any(|route| route.port == 0 && route.process.is_none());
+    let single = |datastore: DatastoreSettings| DatastoreSettings { plan: Some("single".into()), ..datastore };
+    service.settings = ServiceSettings {
+        app: None,
+        builder: old.builder,
+        directory: old.directory,
+        build_command: old.build_command,
+        start_command: old.start_command,
+        paths: old.paths,
+        managed: old.managed.map(single),
+        datastores: old.datastores.into_iter().map(single).collect(),
+        url: has_domain.then_some(true).or(old.url),
+        routes: Vec::new(),
+        processes: old.processes.into_iter().map(|(kind, process)| (kind, confine_process(process))).into_map(),
+        autoscale: None,
+        idle_s: None,
+        tasks: old.tasks.into_iter().filter(|_| preview.settings.cron).into_map(),
+        files: old.files,
+        standbys: BTreeMap::new(),
+        links: BTreeSet::new(),
+        strategy: None,
+        deploy_timeout: old.deploy_timeout,
+        rollout: None,
+        keep: None,
+        host_timeout_s: None,
+    };
+    let lacks_code = ("code, which the file does not deploy", old.builder == Some(Builder::None));
+    left_out.into_iter().chain([lacks_code]).filter(|(_, is_left_out)| *is_left_out).map(|(part, _)| part).collect()
+}
+
+fn confine_process(mut old: ProcessSettings) -> ProcessSettings {
+    old.ports.iter_mut().flatten().for_each(|port| port.host_port = None);
+    old.volumes.iter_mut().flatten().for_each(|volume| volume.each_host = false);
+    ProcessSettings {
+        command: old.command,
+        entrypoint: old.entrypoint,
+        args: old.args,
+        count: old.count.map(|count| count.min(1)),
+        autoscale: None,
+        idle_s: None,
+        env: old.env,
+        ports: old.ports,
+        check: old.check,
+        image_check: old.image_check,
+        init: old.init,
+        resources: old.resources,
+        stopping: old.stopping,
+        volumes: old.volumes,
+        tags: None,
+        priority: None,
+        omni: None,
+        host_timeout_s: None,
+    }
+}
+
+/// The metadata that a preview's service takes from the one whose data it gets.
+#[must_use]
+pub fn copied_meta(source: &App) -> Map {
+    let copied = source.meta.iter().filter(|(key, _)| [META_MANAGED, META_VOLUMES].contains(&key.as_str()));
+    copied.map(|(key, value)| (key.clone(), value.clone())).chain([(META_PUBLISHED.into(), String::new())]).into_map()
+}
+
+/// The variables of a service that lead to its datastores, changed to lead to their copies, and the metadata with the host names of
+/// those. `pairs` has each original with its copy. No other variable is kept, since any could lead to the original data.
+#[must_use]
+pub fn scrub_variables(source: &App, env: &Map, pairs: &[(Resource, Resource)]) -> (Map, Map) {
+    let (mut variables, mut names) = (Map::new(), Vec::new());
+    for (original, copy) in pairs {
+        let Some((old, new)) = Login::of(original).zip(Login::of(copy)) else { continue };
+        let aliases = hosts(&source.meta).filter(|(_, to)| *to == old.service).map(|(host, _)| host).into_set();
+        names.extend(aliases.iter().map(|host| format!("{host}={}", new.service)));
+        for (name, value) in env {
+            let parts = [(&old.password, &new.password), (&old.service, &new.service), (&old.user, &new.user)];
+            let is_part = aliases.contains(value.as_str()) || [&old.user, &old.database].contains(&value);
+            if is_part || value.contains(&old.password) {
+                let parts = parts.into_iter().filter(|(old, _)| !old.is_empty());
+                variables.insert(name.clone(), parts.fold(value.clone(), |value, (old, new)| value.replace(old, new)));
+            }
+        }
+        variables.extend(copy.env.clone());
+    }
+    (variables, [(META_HOSTS.into(), names.join(" "))].into())
+}

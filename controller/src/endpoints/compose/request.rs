@@ -1,0 +1,211 @@
+//! Turns a request into the project that is run: confined if it is for a preview, and with the code that it takes from another.
+
+use api::objects::ARTIFACTS;
+use controller_core::compose::{self, Cluster, Member, Plan};
+use data_encoding::HEXLOWER;
+use rpc_server::serve::Call;
+use sha2::{Digest as _, Sha256};
+use types::access::{Grant, Principal, Role};
+use types::app::{App, Release};
+use types::compose::{Builder, ComposeProject, META_BUILD};
+use types::{ApiError, ArtifactId, Code, Fault};
+
+use super::check;
+use crate::changes::images;
+use crate::changes::previews::sleep;
+use crate::endpoints::releases::promotion::embedded;
+use crate::operations::compose::observe;
+use crate::records::change::{self, By, Change, json};
+use crate::records::lookup::find_app_by_id;
+use crate::records::permissions;
+use crate::records::state::Controller;
+
+/// A request that has passed all checks.
+pub(super) struct Request {
+    pub(super) project: ComposeProject,
+    pub(super) plan: Plan,
+    /// The id of the plan.
+    pub(super) id: String,
+    /// The call whose permissions the run has.
+    pub(super) author: Call,
+}
+
+impl Request {
+    pub(super) fn read(controller: &Controller, call: &Call, asked: &ComposeProject) -> Result<Request, ApiError> {
+        let name = call.param(0);
+        let members = observe::cluster(controller, name, None)?;
+        check::role(call, &members, Role::AppDeploy)?;
+        let group = members.home().map(|home| &home.app).filter(|app| app.preview.is_some());
+        let (mut project, mut notes, author) = match group.zip(members.preview()) {
+            Some((group, preview)) => {
+                sleep::need_awake(controller, group)?;
+                let (project, notes) = compose::confine(asked, preview);
+                (project, notes, within(call, group)?)
+            }
+            None => (asked.clone(), [].into(), call.clone()),
+        };
+        for task in project.services.values_mut().flat_map(|service| service.settings.tasks.values_mut()) {
+            task.schedule = calendar::timetable::canonical(&task.schedule);
+        }
+        if let Some(source) = project.promotes.clone() {
+            notes = promote(controller, call, (&source, &members), &mut project)?;
+        }
+        for id in project.services.values().flat_map(|service| &service.release) {
+            let release = controller.release(id.as_str())?.value;
+            if !permissions::may_by_id(controller, &author.by().grant, Role::AppRead, Some(&release.app_id))? {
+                return Err(ApiError::not_found("release", id.as_str()));
+            }
+        }
+        let models = group.map(|group| models(controller, group)).transpose()?.unwrap_or_default();
+        group.map(|group| borrow_images(controller, call, (group, &models), &mut project)).transpose()?;
+        let (mut plan, mut cluster) = check::plan(controller, &author, &project)?;
+        if let Some(group) = group
+            && borrow_builds(controller, (group, &models), &plan, &mut project)?
+        {
+            (plan, cluster) = check::plan(controller, &author, &project)?;
+        }
+        for change in plan.services.iter_mut().map(|service| &mut service.change) {
+            change.notes.extend(notes.remove(&change.service).unwrap_or_default());
+        }
+        let expected = project.expects.take();
+        let id = digest(&project, &cluster);
+        if expected.is_some_and(|expected| expected != id) {
+            let text = format!("the plan is stale: project {name} or its files have changed since it was made");
+            return Err(
+                ApiError::new(Code::PreconditionFailed, text).hint("review the new one: slipway compose up --dry-run")
+            );
+        }
+        Ok(Request { project, plan, id, author })
+    }
+}
+
+/// Whoever can deploy a preview administers its services, and a file that is applied to it has no other permission.
+fn within(call: &Call, group: &App) -> Result<Call, ApiError> {
+    let by = Principal { grant: Grant { role: Role::AppAdmin, apps: [group.id.clone()].into() }, ..call.by().clone() };
+    let own = Call::on_behalf_of(by, &change::request(call));
+    Ok(own.ok_or_else(|| ApiError::invalid("the request", "has no valid path"))?.with_params(&[call.param(0)]))
+}
+
+/// A tag that the client has yet to check does not count, and neither does a job count.
+fn digest(project: &ComposeProject, cluster: &Cluster) -> String {
+    let mut project = project.clone();
+    project.services.values_mut().for_each(|service| service.artifact = None);
+    let mut hash = Sha256::new_with_prefix(json(&project));
+    for Member { app, items, volumes, resources, .. } in cluster.members.values() {
+        let resources = Vec::from_iter(resources.iter().map(|resource| &resource.id));
+        hash.update(format!("{:?}", (&app.id, &app.release, &app.meta, items, volumes, resources)));
+    }
+    HEXLOWER.encode(&hash.finalize()[..6])
+}
+
+/// Give each service the code that it has in `source`. Returns warnings, by service.
+fn promote(
+    controller: &Controller,
+    call: &Call,
+    (source, own): (&str, &Cluster),
+    project: &mut ComposeProject,
+) -> Result<std::collections::BTreeMap<String, Vec<String>>, ApiError> {
+    if source == call.param(0) {
+        return Err(ApiError::invalid("promotes", "must name another project"));
+    }
+    let from = observe::cluster(controller, source, None)?;
+    check::role(&call.with_params(&[source]), &from, Role::AppRead)?;
+    let mut notes = std::collections::BTreeMap::new();
+    for (service, spec) in &mut project.services {
+        let target = own.members.get(service);
+        let is_managed = spec.settings.managed.is_some() || target.is_some_and(|member| member.database().is_some());
+        if is_managed || project.managed.contains(service) || spec.settings.builder == Some(Builder::None) {
+            continue;
+        }
+        let member = from.members.get(service).filter(|member| member.database().is_none());
+        let found =
+            member.and_then(|member| Some((member, member.release.as_ref().filter(|one| !one.artifacts.is_empty())?)));
+        let (member, release) =
+            found.filter(|(member, _)| member.is_native() == spec.settings.builder.is_some()).ok_or_else(|| {
+                Fault::NothingToRun
+                    .error(format!("service {service} has no code of that kind in project {source:.100}"))
+                    .hint("deploy the same files there first")
+            })?;
+        if member.is_busy {
+            let error =
+                Fault::DeploymentUnderWay.error(format!("service {service} is being deployed in project {source}"));
+            return Err(error.hint("wait for that, and test it"));
+        }
+        spec.release = Some(release.id.clone());
+        let names = embedded::find(controller, &member.app, release, target.and_then(|one| one.release.clone()))?.names;
+        let mut own = vec![format!("gets the code of {} v{}", member.app.name, release.version)];
+        own.extend((!names.is_empty()).then(|| {
+            format!("warning: that code has built in the {} of {source}; `slipway compose up` builds it with this project's", names.join(", "))
+        }));
+        notes.insert(service.clone(), own);
+    }
+    Ok(notes)
+}
+
+/// The project that a preview takes code from. One of a fork or a bot takes none.
+fn models(controller: &Controller, group: &App) -> Result<Cluster, ApiError> {
+    let parent = group.trusting_parent().map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
+    let name = parent.as_ref().and_then(|row| types::compose::home_of(&row.value));
+    name.map_or_else(|| Ok(Cluster::default()), |name| observe::cluster(controller, name, None))
+}
+
+/// Let a preview use an artifact.
+fn lend(controller: &Controller, group: &App, id: &ArtifactId) -> Result<(), ApiError> {
+    let lent = controller.writer.commit(By::Platform, || {
+        let row = ARTIFACTS
+            .get(&controller.store, &[id.as_str()])?
+            .ok_or_else(|| ApiError::not_found("artifact", id.as_str()))?;
+        Ok((images::give(Change::new(), &row.value, &[group.id.clone()].into()), ()))
+    });
+    lent.map(drop)
+}
+
+/// Let the services of a preview run the images that the project's have under the same names, and those that the caller may use.
+fn borrow_images(
+    controller: &Controller,
+    call: &Call,
+    (group, models): (&App, &Cluster),
+    project: &mut ComposeProject,
+) -> Result<(), ApiError> {
+    for (service, spec) in project.services.iter_mut().filter(|(_, spec)| spec.build.is_none()) {
+        let release = models.members.get(service).and_then(|model| model.release.as_ref());
+        let running = release.map(|release| controller.artifacts(release)).transpose()?.unwrap_or_default();
+        let same = image::Reference::parse(&spec.image)
+            .ok()
+            .and_then(|name| image::names::find(&name, &running))
+            .map(|one| &one.id);
+        match &spec.artifact {
+            Some(given) if Some(given) != same => images::check_use(controller, call, std::slice::from_ref(given))?,
+            _ => spec.artifact = same.cloned(),
+        }
+        spec.artifact.iter().try_for_each(|id| lend(controller, group, id))?;
+    }
+    Ok(())
+}
+
+/// Let the services of a preview run the project's code where their builds would give the same. Returns whether any does.
+fn borrow_builds(
+    controller: &Controller,
+    (group, models): (&App, &Cluster),
+    plan: &Plan,
+    project: &mut ComposeProject,
+) -> Result<bool, ApiError> {
+    let mut has_any = false;
+    for (service, order) in plan.services.iter().filter_map(|one| Some((&one.change.service, one.order.as_ref()?))) {
+        let is_same = |release: &&Release| release.meta.get(META_BUILD) == Some(&order.digest);
+        let found =
+            models.members.get(service).and_then(|model| Some((&model.app, model.release.as_ref().filter(is_same)?)));
+        let spec = project
+            .services
+            .get_mut(service)
+            .filter(|spec| spec.build.as_ref().is_some_and(|build| !build.force && build.secrets.is_empty()));
+        let Some(((model, release), spec)) = found.zip(spec) else { continue };
+        // A build of buildpacks has seen all of the project's secrets.
+        if embedded::has_other_values(controller, model, release, &order.env)? {
+            continue;
+        }
+        release.artifacts.iter().take(1).try_for_each(|id| lend(controller, group, id))?;
+        (spec.release, has_any) = (Some(release.id.clone()), true);
+    }
+    Ok(has_any)
+}
