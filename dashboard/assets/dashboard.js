@@ -316,9 +316,6 @@ if (code) {
   history.replaceState(null, "", location.pathname);
   addEventListener("hashchange", () => location.reload());
 }
-for (const link of document.querySelectorAll(".tabs [aria-current]")) {
-  link.parentElement.scrollLeft = link.offsetLeft - (link.parentElement.clientWidth - link.offsetWidth) / 2;
-}
 for (const output of document.querySelectorAll("[data-follow]")) output.scrollTop = output.scrollHeight;
 toast(sessionStorage.getItem("toast") ?? "");
 sessionStorage.removeItem("toast");

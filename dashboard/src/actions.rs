@@ -32,6 +32,8 @@ const fn action(path: &'static str, role: Role, run: Run) -> Action {
 
 pub(crate) const TABLE: &[Action] = &[
     action("/new/git", AppAdmin, create::from_git),
+    action("/new/repository", AppAdmin, |request, form, _| create::from_repository(request, form)),
+    action("/new/template", AppAdmin, |request, form, _| compose::convert_template(request, form)),
     action("/new/image", AppAdmin, create::from_image),
     action("/new/empty", AppAdmin, |request, form, _| create::empty(request, form)),
     action("/new/compose", AppAdmin, compose::up),
@@ -40,6 +42,7 @@ pub(crate) const TABLE: &[Action] = &[
     action("/apps/:app/rebuild", AppDeploy, create::rebuild),
     action("/apps/:app/builds/:build/cancel", AppDeploy, |request, _, _| app::cancel_build(request)),
     action("/apps/:app/scale/:type", AppDeploy, |request, form, _| app::scale(request, form)),
+    action("/apps/:app/processes/:type", AppDeploy, |request, form, _| app::edit_process(request, form)),
     action("/apps/:app/restart", AppDeploy, |request, _, _| app::restart(request)),
     action("/apps/:app/jobs/:job/stop", AppDeploy, |request, _, _| app::stop_job(request)),
     action("/apps/:app/releases/:release/rollback", AppDeploy, |request, form, _| app::roll_back(request, form)),
@@ -51,6 +54,7 @@ pub(crate) const TABLE: &[Action] = &[
     action("/apps/:app/previews/:preview/end", AppDeploy, |request, form, _| previews::end(request, form)),
     action("/apps/:app/repository/connect", AppAdmin, |request, form, _| repository::connect(request, form)),
     action("/apps/:app/repository/secret", AppAdmin, |request, _, _| repository::reveal(request)),
+    action("/apps/:app/repository/webhook", AppAdmin, |request, _, _| repository::add_webhook(request)),
     action("/apps/:app/repository/sync", AppDeploy, |request, form, _| repository::sync(request, form)),
     action("/apps/:app/repository/pause", AppDeploy, |request, _, _| repository::pause(request)),
     action("/apps/:app/repository/resume", AppDeploy, |request, _, _| repository::resume(request)),

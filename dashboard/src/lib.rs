@@ -18,6 +18,7 @@
 
 mod actions;
 mod assets;
+mod catalog;
 mod core;
 mod limits;
 mod live;

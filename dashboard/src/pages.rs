@@ -3,7 +3,9 @@
 mod app;
 mod cluster;
 pub(crate) mod data;
+mod history;
 mod overview;
+mod project;
 mod releases;
 
 use api::controller as endpoints;
@@ -30,14 +32,16 @@ const fn page(path: &'static str, template: &'static str, role: Role, load: Load
 pub(crate) const TABLE: &[Page] = &[
     page("/", "overview", AppRead, overview::load),
     page("/new", "new", AppAdmin, overview::new_app),
+    page("/new/catalog", "catalog", AppAdmin, overview::catalog),
     page("/apps/:app", "app-overview", AppRead, app::overview),
+    page("/apps/:app/project", "project", AppRead, project::load),
     page("/apps/:app/jobs/:job", "job", AppRead, app::job),
     page("/apps/:app/logs", "logs", AppRead, |request| Ok(json!({ "release": app::release(request)? }))),
-    page("/apps/:app/releases", "releases", AppRead, releases::list),
+    page("/apps/:app/releases", "history", AppRead, |request| history::load(request, None)),
     page("/apps/:app/releases/:release", "release", AppRead, releases::one),
-    page("/apps/:app/builds", "builds", AppRead, |request| list("builds", request.of_app(&endpoints::BUILDS))),
+    page("/apps/:app/builds", "history", AppRead, |request| history::load(request, Some("build"))),
     page("/apps/:app/builds/:build", "build", AppRead, releases::build),
-    page("/apps/:app/deployments", "deployments", AppRead, releases::deployments),
+    page("/apps/:app/deployments", "history", AppRead, |request| history::load(request, Some("deployment"))),
     page("/apps/:app/previews", "previews", AppRead, |request| request.of_app(&endpoints::PREVIEWS)),
     page("/apps/:app/repository", "repository", AppRead, releases::repository),
     page("/apps/:app/config", "config", AppRead, app::config),

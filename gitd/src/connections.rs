@@ -9,8 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::controller::{self as endpoints, ConnectionRecord};
+use builder::ForgeJobs;
 use builder::error::failed;
 use forge::Verifier;
+use forge::messages::{Failure, Work};
 use os::clock;
 use os::signal::Shutdown;
 use rpc_server::serve::{Call, Exchange};
@@ -79,6 +81,22 @@ pub(crate) fn sync(receiver: &Arc<Receiver>, call: &Call) -> Result<(), ApiError
             .hint("`slipway repo` will show its result"));
     }
     Ok(())
+}
+
+/// Serves [`api::receiver::WEBHOOK_ADD`].
+pub(crate) fn add_webhook(receiver: &Receiver, call: &Call, url: String) -> Result<(), ApiError> {
+    let record = &worker::read(receiver, call.param(0))?
+        .ok_or_else(|| ApiError::not_found("connection of app", call.param(0)))?;
+    let context =
+        build::context_for(receiver, receiver.builder.controller.call(&endpoints::APP, &[call.param(0)], &())?);
+    let work = Work::Webhook { url, secret: record.webhook_secret.clone() };
+    let failure: Option<Failure> = job::Jobs { receiver, specs: &ForgeJobs::default(), record }.ask(&context, work)?;
+    failure.map_or(Ok(()), |failure| {
+        let error = Fault::Validation.error(format!("the webhook was not added: {}", failure.message));
+        Err(error.hint(
+            "use a token that may manage webhooks, or add it by hand: `slipway repo --secret` shows its URL and secret",
+        ))
+    })
 }
 
 /// Serves [`api::receiver::WEBHOOK`]. A refusal costs no request to the controller.

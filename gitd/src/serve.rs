@@ -71,6 +71,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), ApiError> {
         .raw(&api::receiver::PULL, builds::pull)
         .on(&api::receiver::COMMITS, |receiver, call, ()| history::compare(receiver, call))
         .on(&api::receiver::SYNC, move |_, call, ()| connections::sync(&shared, call))
+        .on(&api::receiver::WEBHOOK_ADD, connections::add_webhook)
         .on(&api::receiver::OUTPUT, |receiver, call, ()| receiver.builder.running.output(call.param(0)))
         .on(&api::receiver::CANCEL, |receiver, call, ()| receiver.builder.running.cancel(call.param(0)))
         .replaceable()

@@ -100,6 +100,24 @@ pub fn busybox() -> Vec<Entry> {
     entries
 }
 
+/// A layer with programs of this machine in `/usr/bin`, and the libraries that they need.
+///
+/// # Panics
+/// If one is missing.
+#[must_use]
+pub fn programs(paths: &[&Path]) -> Vec<Entry> {
+    let mut files = std::collections::BTreeMap::new();
+    for path in paths {
+        let libraries = crate::shell::sh("ldd", &[path.to_str().unwrap()]).ok();
+        let libraries =
+            libraries.split_whitespace().filter_map(|word| Some((word.strip_prefix('/')?.to_owned(), word.into())));
+        files.extend(
+            libraries.chain([(format!("usr/bin/{}", path.file_name().unwrap().display()), path.to_path_buf())]),
+        );
+    }
+    files.into_iter().map(|(name, path)| file(&name, fs::read::<std::path::PathBuf>(path).unwrap())).collect()
+}
+
 /// The uncompressed tar of a layer.
 #[must_use]
 pub fn tar(entries: &[Entry]) -> Vec<u8> {

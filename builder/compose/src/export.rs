@@ -1,9 +1,9 @@
 //! Writes a project as a Compose file, and the values that may be secret as its `.env`.
 
-use std::fmt::Write as _;
-
 use serde_json::{Map, Value, json};
 use types::compose::{Builder, ComposeProject, ComposeService};
+
+use crate::emit::{self, DOLLAR};
 
 /// The text of the two files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,9 +13,6 @@ pub struct Files {
     /// `.env`. It is empty if the project has no variables for it.
     pub env: String,
 }
-
-/// Stands for a `$` that starts a variable, until all others are doubled. No value has this character.
-const DOLLAR: char = '\0';
 
 #[derive(Default)]
 struct Writer {
@@ -153,58 +150,6 @@ fn set(mut object: Value) -> Value {
     object
 }
 
-/// A text as a YAML scalar, in quotes unless it can be nothing but a string.
-fn scalar(text: &str) -> String {
-    let is_plain = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-./".contains(&byte))
-        && !["true", "false", "null", "yes", "no", "on", "off", "y", "n"].contains(&text.to_ascii_lowercase().as_str());
-    if is_plain {
-        return text.to_owned();
-    }
-    // YAML allows fewer characters in quotes than JSON does.
-    let escape = |c: char| match c {
-        '\u{7f}'..='\u{a0}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
-            format!("\\u{:04x}", u32::from(c))
-        }
-        _ => c.to_string(),
-    };
-    Value::from(text).to_string().chars().map(escape).collect()
-}
-
-/// Append a value that follows a key or a dash.
-fn emit(out: &mut String, value: &Value, depth: usize) {
-    let indent = "  ".repeat(depth);
-    match value {
-        Value::Object(entries) if !entries.is_empty() => {
-            let is_item = out.ends_with('-');
-            for (index, (key, value)) in entries.iter().filter(|(_, value)| !value.is_null()).enumerate() {
-                let _ = write!(
-                    out,
-                    "{}{}:",
-                    if index == 0 && is_item { " ".to_owned() } else { format!("\n{indent}") },
-                    scalar(key)
-                );
-                emit(out, value, depth + 1);
-            }
-        }
-        Value::Array(items) if items.iter().any(Value::is_object) => {
-            for item in items {
-                let _ = write!(out, "\n{indent}-");
-                emit(out, item, depth + 1);
-            }
-        }
-        other => _ = write!(out, " {}", inline(other)),
-    }
-}
-
-fn inline(value: &Value) -> String {
-    match value {
-        Value::String(text) => scalar(&text.replace('$', "$$").replace(DOLLAR, "$")),
-        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(inline)).join(", ")),
-        other => other.to_string(),
-    }
-}
-
 /// The files of a project. `slipway compose up` reads them as the same project.
 #[must_use]
 pub fn files(name: &str, project: &ComposeProject) -> Files {
@@ -222,12 +167,7 @@ pub fn files(name: &str, project: &ComposeProject) -> Files {
             Map::from_iter(project.previews.as_ref().map(|previews| ("previews".to_owned(), json!(previews)))),
         ),
     ];
-    let mut compose = format!("name: {}\n", scalar(name));
-    for (key, section) in sections.into_iter().filter(|(_, section)| !section.is_empty()) {
-        compose.push_str(&format!("\n{key}:"));
-        emit(&mut compose, &section.into(), 1);
-        compose.push('\n');
-    }
+    let compose = emit::document(name, sections);
     let line = |(name, value): (&String, &String)| {
         let escapes = [('\\', "\\\\"), ('"', "\\\""), ('$', "\\$"), ('\n', "\\n"), ('\r', "\\r")];
         format!("{name}=\"{}\"\n", escapes.iter().fold(value.clone(), |value, (from, to)| value.replace(*from, to)))

@@ -9,7 +9,7 @@
 //! 5. `decode` converts the enabled services to the model, and checks their references.
 //!
 //! `extension` reads the keys `x-slipway`, whose [`schema`] is published. [`client`] turns a project into the controller's request, and
-//! deploys it. [`export`] writes apps as a file. [`parse_yaml`] offers the second step for other files.
+//! deploys it. [`export`] writes apps as a file, and [`catalog`] a ready-made app. [`parse_yaml`] offers the second step for other files.
 //!
 //! Invariant: no key is skipped silently. It is in the model, in [`Project::notes`] or in [`Project::refusals`], or it is an error.
 //! Invariant: all files, aliases and variables of a project share one size limit.
@@ -18,11 +18,13 @@
 #![warn(missing_docs)]
 
 mod assemble;
+pub mod catalog;
 pub mod client;
 mod convert;
 mod decode;
 pub mod dockerignore;
 mod dotenv;
+mod emit;
 mod error;
 pub mod export;
 mod extension;

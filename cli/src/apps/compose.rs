@@ -3,6 +3,7 @@
 mod export;
 mod habits;
 mod hints;
+mod new;
 mod secrets;
 mod show;
 mod supplier;
@@ -79,6 +80,8 @@ enum Verb {
         /// Apps to add to those that the project has
         apps: Vec<String>,
     },
+    /// Search a catalog of ready-made apps, or write one as compose.yaml
+    New(new::New),
     /// Print the JSON Schema of the keys x-slipway
     Schema,
     #[command(external_subcommand)]
@@ -200,18 +203,14 @@ pub(crate) fn compose(context: &Context, args: Compose) -> Result<Exit> {
             term::json(&project)?;
             request(&project, &Up::default())?;
         }
+        Some(Verb::New(args)) => new::new(context, &args, files.project_name.as_deref(), files.output())?,
         Some(Verb::Schema) => term::json(&compose::schema())?,
         Some(Verb::Export { apps }) => {
             let name = files.project_name.as_ref().map(|_| files.name()).transpose()?.or(apps.first().cloned());
             let name = name.ok_or_else(|| {
                 invalid("`compose export` needs apps, or a project").hint("name them, or add --project-name")
             })?;
-            export::export(
-                context,
-                &name,
-                &apps,
-                files.file.first().map_or(Path::new("compose.yaml"), PathBuf::as_path),
-            )?;
+            export::export(context, &name, &apps, files.output())?;
         }
         Some(Verb::Ps { .. } | Verb::Other(_)) | None => {
             let name = files.name()?;
@@ -274,6 +273,11 @@ impl Files {
             let hint = error.finding().hint.as_deref().unwrap_or("correct the file, or name another with --file");
             invalid(error.to_string()).hint(hint).into()
         })
+    }
+
+    /// The file that a command writes.
+    fn output(&self) -> &Path {
+        self.file.first().map_or(Path::new("compose.yaml"), PathBuf::as_path)
     }
 
     /// A project that is named needs no files.

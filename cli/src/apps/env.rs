@@ -161,11 +161,16 @@ fn set(
     Ok(())
 }
 
-/// Warn if any of the changed variables belongs to a resource.
+/// Warn if any of the changed variables belongs to a resource or to a project's file.
 fn mind_resources(controller: &Client, app: &App, names: &[&str]) {
     // Only a warning depends on it.
     let resources = controller.call(&api::controller::RESOURCES, &[app.id.as_str()], &()).unwrap_or_default();
     appspec::next_release::managed_warnings(names, &resources).for_each(|warning| term::note(&warning));
+    let is_member = app.meta.contains_key(types::compose::META_PROJECT);
+    let release =
+        is_member.then(|| controller.call(&api::controller::APP_RELEASE, &[app.id.as_str()], &()).ok()).flatten();
+    appspec::next_release::project_note(app, &release.map(|one| one.meta).unwrap_or_default(), names)
+        .inspect(|note| term::note(note));
 }
 
 /// The variables of typed `NAME=VALUE` pairs. The value `-` is read from standard input.

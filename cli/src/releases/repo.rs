@@ -63,6 +63,7 @@ enum Verb {
 }
 
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 struct Settings {
     /// Branch that deploys the app; '' for the repository's default branch
     #[arg(long, value_name = "NAME")]
@@ -103,6 +104,9 @@ struct Settings {
     /// Replace the deploy key and the webhook's secret
     #[arg(long)]
     rotate: bool,
+    /// Add the webhook through the forge's API; the token must be allowed to
+    #[arg(long)]
+    webhook: bool,
 }
 
 fn forge(name: &str) -> Result<ForgeKind, String> {
@@ -120,17 +124,17 @@ pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
     let id = [app.id.as_str()];
     let get =
         || controller.call(&endpoints::CONNECTION, &id, &()).map_err(|error| explain_old_controller(error, "repo"));
-    let mut shows_secret = args.secret;
+    let (mut shows_secret, mut adds_webhook) = (args.secret, false);
     let polls = matches!(args.verb, Some(Verb::Sync { .. }));
     let connects = matches!(args.verb, Some(Verb::Connect { .. }));
     let mut connection = match args.verb {
         None => get()?,
         Some(Verb::Connect { url, settings }) => {
-            shows_secret = true;
+            (shows_secret, adds_webhook) = (!settings.webhook, settings.webhook);
             set(&controller, &app, &change(Some(url), *settings)?)?
         }
         Some(Verb::Set(settings)) => {
-            shows_secret = settings.rotate;
+            (shows_secret, adds_webhook) = (settings.rotate && !settings.webhook, settings.webhook);
             set(&controller, &app, &change(None, *settings)?)?
         }
         Some(Verb::Sync { retry }) => {
@@ -178,6 +182,11 @@ pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
         ),
         Some(error) => term::note(&format!("warning: the last poll failed: {error}")),
         None => {}
+    }
+    if adds_webhook {
+        let added = controller.call(&endpoints::CONNECTION_WEBHOOK, &id, &());
+        added.map_err(|error| explain_old_controller(error, "repo --webhook").context("the connection is stored"))?;
+        term::note("the webhook is added to the repository");
     }
     Ok(())
 }
@@ -263,6 +272,7 @@ fn show(app: &App, connection: &Connection) {
         ("Statuses", if settings.no_statuses { "off".to_owned() } else { String::new() }),
         ("Bots", if has_api { word(settings.bots.unwrap_or(BotPolicy::Trust)) } else { String::new() }),
         ("Poll", format!("every {poll}, and after each webhook")),
+        ("Set by", connection.connected_by.clone().unwrap_or_default()),
         ("Webhook", connection.webhook_url.clone()),
         ("Secret", connection.webhook_secret.clone().map(|secret| secret.0).unwrap_or_default()),
         ("Deploy key", connection.deploy_key.clone().unwrap_or_default()),

@@ -11,7 +11,7 @@ use rpc_server::Service;
 use rpc_server::serve::Call;
 use types::access::{Grant, Principal, Role};
 use types::app::App;
-use types::{ApiError, Code};
+use types::{ApiError, Code, Fault};
 
 use crate::changes::deployments::queue;
 use crate::endpoints::routes::certificates;
@@ -25,6 +25,7 @@ pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller
         .on(&endpoints::CONNECTION_SET, |c, call, body| set(c, call, &body))
         .on(&endpoints::CONNECTION_DELETE, |c, call, ()| delete(c, call))
         .on(&endpoints::CONNECTION_SYNC, |c, call, ()| sync(c, call))
+        .on(&endpoints::CONNECTION_WEBHOOK, |c, call, ()| add_webhook(c, call))
         .on(&endpoints::CONNECTION_PAUSE, |c, call, ()| pause(c, call))
         .on(&endpoints::CONNECTION_RESUME, |c, call, ()| resume(c, call))
         .on(&endpoints::CONNECTION_APPROVE, |c, call, body| approve(c, call, &body))
@@ -144,6 +145,19 @@ fn sync(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
     let query = [("wait", "1"), ("retry", "1")];
     connections::notify(controller, &app, &query[..=usize::from(call.flag("retry"))])?;
     show(controller, call)
+}
+
+fn add_webhook(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
+    let ((app, record), connection) = (find(controller, call)?, show(controller, call)?);
+    if !record.has_api() {
+        let error =
+            Fault::Validation.error("a webhook is added through the forge's API, which needs its kind and a token");
+        return Err(error.hint("store them: slipway repo set --forge gitea --token --webhook"));
+    }
+    audit::note(controller, call, Some(&app.id), "addition of the repository's webhook".to_owned());
+    let client = rpc::Client::service(&controller.run_dir, receiver::SERVICE);
+    client.call(&receiver::WEBHOOK_ADD, &[app.id.as_str()], &connection.webhook_url)?;
+    Ok(connection)
 }
 
 fn approve(controller: &Controller, call: &Call, approval: &Approval) -> Result<Connection, ApiError> {

@@ -130,6 +130,7 @@ fn with_registries(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::REGISTRY_SET, |c, call, body| registries::set(c, call, &body))
         .on(&endpoints::REGISTRY_DELETE, |c, call, ()| registries::delete(c, call))
         .on(&endpoints::REGISTRY_MIRROR_SET, |c, call, body| registries::set_mirror(c, call, &body))
+        .on(&endpoints::REGISTRY_CATALOG_SET, |c, call, url| registries::set_catalog(c, call, url.as_deref()))
         .on(&endpoints::APP_REGISTRIES, |c, call, ()| registries::list(c, call))
         .on(&endpoints::APP_REGISTRY_SET, |c, call, body| registries::set(c, call, &body))
         .on(&endpoints::APP_REGISTRY_DELETE, |c, call, ()| registries::delete(c, call))

@@ -4,8 +4,10 @@ use api::controller::{
     self as endpoints, AbortDeployment, CURRENT, HowToDeploy, MaintenanceMode, NewDeployment, NewPromotion, NewRoute,
     NewScale,
 };
-use appspec::next_release;
+use appspec::next_release::{self, ProcessSettings};
 use serde_json::json;
+use types::app::Port;
+use types::job::CheckKind;
 use types::{ApiError, Code, ProcessType};
 
 use super::config;
@@ -24,6 +26,41 @@ pub(super) fn scale(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiEr
     let new = NewScale { new_processes: [(kind.clone(), count)].into(), ..NewScale::default() };
     request.api.call(&endpoints::SCALE, &[request.param(0), CURRENT], &new)?;
     Ok(Outcome::Done(format!("Scaling {kind} to {count}")))
+}
+
+/// Changes the command, the memory or the health check of a process type. An empty field keeps its setting.
+pub(super) fn edit_process(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let kind = ProcessType::parse(request.param(1)).map_err(|error| ApiError::invalid("the type", error.rule))?;
+    let mut new = config::next_release(request, request.param(0), &format!("settings of {kind}"))?;
+    let artifact = new.artifacts.first().map(|id| request.api.call(&endpoints::ARTIFACT, &[id], &())).transpose()?;
+    let image = artifact.and_then(|artifact| artifact.image);
+    let given = |name| Some(form.text(name)).filter(|text| !text.is_empty());
+    let memory = given("memory").map(types::units::bytes).transpose();
+    let mut settings = ProcessSettings::default();
+    settings.resources.memory_bytes =
+        memory.map_err(|error| ApiError::invalid("memory", &format!("cannot be read: {error}")))?;
+    // The launcher of a slug runs a single word in a shell.
+    let shell: &[&str] = if image.is_some() { &["/bin/sh", "-c"] } else { &[] };
+    settings.overrides.command =
+        given("command").map(|line| shell.iter().copied().chain([line]).map(str::to_owned).collect());
+    settings.check = given("check").map(|path| CheckKind::Http { path: path.to_owned() });
+    let port = form
+        .number("port")?
+        .map(u16::try_from)
+        .transpose()
+        .map_err(|_| ApiError::invalid("port", "must be at most 65535"))?;
+    let spec = next_release::process(&mut new, &kind)?;
+    let before = spec.clone();
+    let port = port.filter(|port| spec.ports.first().is_none_or(|first| first.port != *port));
+    let moved = port.map(|port| Port { port, proto: "tcp".to_owned(), host_port: None, check: None });
+    settings
+        .ports
+        .extend(moved.into_iter().flat_map(|first| [first].into_iter().chain(before.ports.iter().skip(1).cloned())));
+    settings.apply(&kind, spec, image.as_ref())?;
+    if *spec == before {
+        return Ok(Outcome::Done("Nothing has changed".to_owned()));
+    }
+    config::deploy(request, &new)
 }
 
 pub(super) fn restart(request: &Request<'_>) -> Result<Outcome, ApiError> {

@@ -5,10 +5,12 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use api::controller::{self as endpoints, BuildResult, PullPolicy, Whoami};
+use compose::catalog::{self, Choices, Converted};
 use compose::client::{self, BuildRequest, Deployment, Flags, Supplier};
 use compose::{Memory, MountKind, Options, Project};
 use image::Reference;
 use rpc::Client;
+use serde_json::json;
 use types::{ApiError, AppName, ArtifactId, Code, Fault};
 
 use super::create::pull;
@@ -87,28 +89,55 @@ impl Supplier for Browser<'_, '_, '_> {
     }
 }
 
-pub(super) fn up(request: &Request<'_>, form: &Form, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {
+/// Shows a ready-made app as a file, in the form that deploys it.
+pub(super) fn convert_template(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    check_role(request)?;
+    let ((catalog, registries), password) = (crate::catalog::read(request)?, catalog::password());
+    let choices = Choices {
+        project: form.required("name")?,
+        is_managed: form.switch("managed") == Some(true),
+        password: &password,
+    };
+    let _turn = LOADING.lock().unwrap_or_else(PoisonError::into_inner);
+    let Converted { file, has_url, notes } =
+        catalog.convert(form.required("template")?, &choices, &|image| catalog::digest(image, &registries))?;
+    let password = has_url.then(|| json!({ "text": password, "note": catalog::PASSWORD_NOTE }));
+    Ok(Outcome::Show(
+        "catalog-file",
+        json!({ "name": choices.project, "file": file, "notes": notes, "password": password }),
+    ))
+}
+
+fn check_role(request: &Request<'_>) -> Result<(), ApiError> {
     let Whoami { name: user, grant, .. } = &request.user;
-    if !grant.apps.is_empty() {
-        return Err(Fault::RoleTooSmall
-            .error(format!("a new project needs a role for all apps, and {user} is limited to some")));
-    }
+    let error =
+        || Fault::RoleTooSmall.error(format!("a new project needs a role for all apps, and {user} is limited to some"));
+    grant.apps.is_empty().then_some(()).ok_or_else(error)
+}
+
+pub(super) fn up(request: &Request<'_>, form: &Form, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {
+    check_role(request)?;
     let (project, body) = {
         let _turn = LOADING.lock().unwrap_or_else(PoisonError::into_inner);
         load(form.required("name")?, form.required("file")?, form.raw("env"))?
     };
     let name = project.name.as_str();
-    if optional(request.api.call(&endpoints::COMPOSE, &[name], &()))?.is_some_and(|services| !services.is_empty()) {
+    // A first attempt may have left apps without code, as for a secret that was still to be set.
+    let known = optional(request.api.call(&endpoints::COMPOSE, &[name], &()))?.unwrap_or_default();
+    if known.iter().any(|service| !service.image.is_empty()) {
         let error = ApiError::new(Code::Conflict, format!("the project {name} exists already"));
         return Err(error.hint("choose another name, or update it with `slipway compose up`"));
     }
     let supplier = &Browser { request, progress: progress.into() };
     let mut deployment = Deployment { supplier, name, project: &project, request: body };
-    let plan = deployment.plan(&[])?;
+    let plan = deployment.plan(&known)?;
     let notes = deployment.request.notes.iter().map(|note| format!("note: {note}"));
     notes.chain(plan.services.iter().flat_map(|change| change.notes.clone())).for_each(|note| supplier.note(&note));
-    deployment.apply(&plan)?;
-    Ok(Outcome::Go(format!("Deployed {name}"), format!("/?search={name}")))
+    let first = deployment.apply(&plan)?.into_iter().next();
+    Ok(Outcome::Go(
+        format!("Deployed {name}"),
+        first.map_or("/".to_owned(), |service| format!("/apps/{}/project", service.app)),
+    ))
 }
 
 #[cfg(test)]

@@ -51,9 +51,16 @@ fn edited(request: &Request<'_>, form: &Form) -> Result<(NewRelease, Vec<String>
         return Err(left_out.into_iter().fold(error, ApiError::hint));
     }
     let names = Vec::from_iter(variables.keys().map(String::as_str));
-    let notes = left_out.into_iter().chain(next_release::managed_warnings(&names, &resources)).collect();
     let mut new = next_release(request, request.param(0), &format!("set {}", names.join(", ")))?;
-    new.env.extend(variables);
+    let app = request.api.call(&endpoints::APP, &[request.param(0)], &())?;
+    let mut notes = Vec::from_iter(left_out.into_iter().chain(next_release::managed_warnings(&names, &resources)));
+    notes.extend(next_release::project_note(&app, &new.meta, &names));
+    let settings = names.iter().filter(|name| types::stack::is_build_setting(name));
+    notes.extend(
+        settings
+            .map(|name| format!("{name} takes effect with the next build, which Rebuild on the page History starts.")),
+    );
+    scope(&mut new, form)?.extend(variables);
     Ok((new, notes))
 }
 
@@ -65,7 +72,7 @@ pub(super) fn preview(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
         &[request.param(0)],
         &NewPlan { release: Some(new), ..NewPlan::default() },
     )?;
-    let fields = json!({ "name": form.raw("name"), "value": form.raw("value"), "env": form.raw("env"), "base": base });
+    let fields = json!({ "name": form.raw("name"), "value": form.raw("value"), "type": form.text("type"), "env": form.raw("env"), "base": base });
     Ok(Outcome::Show(
         "config-preview",
         json!({ "name": request.param(0), "plan": plan, "fields": fields, "notes": notes }),

@@ -34,7 +34,9 @@ fn create_with(
     form: &Form,
     start: impl FnOnce(&str) -> Result<Outcome, ApiError>,
 ) -> Result<Outcome, ApiError> {
-    let (variables, note) = config::pasted(form, &[])?;
+    let (mut variables, note) = config::pasted(form, &[])?;
+    let directory = Some(form.text("directory")).filter(|directory| !directory.is_empty());
+    variables.extend(directory.map(|directory| (types::stack::APP_DIR_SETTING.to_owned(), directory.to_owned())));
     let app = create(request, form)?;
     let noted = |outcome| match (outcome, note) {
         (Outcome::Go(message, page), Some(note)) => Outcome::Go(format!("{message}. {note}"), page),
@@ -76,6 +78,29 @@ pub(super) fn from_git(
 ) -> Result<Outcome, ApiError> {
     let new = git_build(form)?;
     create_with(request, form, |app| build(request, app, new, progress))
+}
+
+/// Connects a new app, whose first build detects whether it is a project, and adds the webhook.
+pub(super) fn from_repository(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let change = super::repository::change(form)?;
+    create_with(request, form, |app| {
+        request.api.call(&endpoints::CONNECTION_SET, &[app], &change)?;
+        let connection = request.api.call(&endpoints::CONNECTION_SYNC, &[app], &())?;
+        let has_api = connection.has_token && connection.settings.forge != endpoints::ForgeKind::Git;
+        let webhook = match (connection.state.error, connection.deploy_key) {
+            (Some(error), None) => {
+                return Err(ApiError::new(Code::Validation, error).hint("check the URL and the token"));
+            }
+            _ if has_api => request
+                .api
+                .call(&endpoints::CONNECTION_WEBHOOK, &[app], &())
+                .map_err(|error| ApiError::from(error).message),
+            _ => Err("it needs a token and the kind of server for a webhook, and is polled without one".to_owned()),
+        };
+        let message =
+            webhook.map_or_else(|cause| format!("Connected, but {cause}"), |_| "Connected, with a webhook".to_owned());
+        Ok(Outcome::Go(message, format!("/apps/{app}/repository")))
+    })
 }
 
 pub(super) fn deploy_git(

@@ -9,14 +9,11 @@ use crate::core::form::Form;
 use crate::reply::Outcome;
 use crate::request::{Request, optional};
 
-pub(super) fn connect(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
-    request.of_app(&endpoints::APP)?;
-    let app = [request.param(0)];
-    let had_token = optional(request.api.call(&endpoints::CONNECTION, &app, &()))?.is_some_and(|old| old.has_token);
+pub(super) fn change(form: &Form) -> Result<ConnectionChange, ApiError> {
     let given = |name| Some(form.text(name).to_owned()).filter(|text| !text.is_empty());
     let forge = given("forge").map(|name| serde_json::from_value(name.into())).transpose();
     let bots = given("bots").map(|name| serde_json::from_value(name.into())).transpose();
-    let change = ConnectionChange {
+    Ok(ConnectionChange {
         url: Some(Confidential(form.required("url")?.to_owned())),
         branch: Some(form.text("branch").to_owned()),
         forge: forge.map_err(|_| ApiError::invalid("forge", "must be github, gitlab, gitea or git"))?,
@@ -30,10 +27,21 @@ pub(super) fn connect(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
         no_statuses: form.switch("statuses").map(|is_on| !is_on),
         poll_s: form.seconds("poll")?,
         ..ConnectionChange::default()
-    };
-    let new = request.api.call(&endpoints::CONNECTION_SET, &app, &change)?;
+    })
+}
+
+pub(super) fn connect(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    request.of_app(&endpoints::APP)?;
+    let app = [request.param(0)];
+    let had_token = optional(request.api.call(&endpoints::CONNECTION, &app, &()))?.is_some_and(|old| old.has_token);
+    let new = request.api.call(&endpoints::CONNECTION_SET, &app, &change(form)?)?;
     let lost = if had_token && !new.has_token { ". The token was removed, because a URL changed" } else { "" };
     Ok(Outcome::Done(format!("Connected to {}{lost}", new.settings.url)))
+}
+
+pub(super) fn add_webhook(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    request.api.call(&endpoints::CONNECTION_WEBHOOK, &[request.param(0)], &())?;
+    Ok(Outcome::Done("Added the webhook to the repository".to_owned()))
 }
 
 pub(super) fn reveal(request: &Request<'_>) -> Result<Outcome, ApiError> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::controller as endpoints;
+use compose::catalog::Listing;
 use serde_json::{Value, json};
 use types::ApiError;
 use types::access::Role;
@@ -72,4 +73,16 @@ pub(super) fn new_app(request: &Request<'_>) -> Result<Value, ApiError> {
         return Err(types::Fault::RoleTooSmall.error("creating an app needs the role app-admin for all apps"));
     }
     Ok(json!({ "domain": request.get(&endpoints::DOMAIN, &[], &[])?["domain"] }))
+}
+
+pub(super) fn catalog(request: &Request<'_>) -> Result<Value, ApiError> {
+    new_app(request)?;
+    let found = crate::catalog::read(request).map(|(catalog, _)| {
+        let listings = catalog.search(request.query("words"));
+        let offset = request.query("offset").parse().unwrap_or(0).min(listings.len());
+        let row = |one: &Listing| json!({ "listing": one, "project": compose::catalog::project_name(&one.name) });
+        let rows = Vec::from_iter(listings.iter().skip(offset).take(PAGE_ROWS).map(row));
+        json!({ "credit": catalog.credit, "rows": rows, "total": listings.len(), "offset": offset, "page_rows": PAGE_ROWS })
+    });
+    Ok(found.unwrap_or_else(|error| json!({ "error": crate::render::error_data(&error) })))
 }

@@ -9,19 +9,6 @@ use super::app::items;
 use crate::limits::{BUILD_LOG_BYTES_MAX, PAGE_ROWS};
 use crate::request::{Request, optional};
 
-pub(super) fn list(request: &Request<'_>) -> Result<Value, ApiError> {
-    let mut releases = items(request.of_app(&endpoints::APP_RELEASES)?);
-    let total = releases.len();
-    let offset = request.query("offset").parse().unwrap_or(0).min(total);
-    let deployments = items(request.of_app(&endpoints::DEPLOYMENTS)?);
-    for release in &mut releases {
-        let latest = deployments.iter().find(|deployment| deployment["new_release"] == release["id"]);
-        release["status"] = latest.map(|deployment| deployment["status"].clone()).unwrap_or_default();
-    }
-    let page = &releases[offset..total.min(offset + PAGE_ROWS)];
-    Ok(json!({ "releases": page, "total": total, "offset": offset, "page_rows": PAGE_ROWS }))
-}
-
 /// A release with its differences from the one before, or from the one in the query `from`.
 pub(super) fn one(request: &Request<'_>) -> Result<Value, ApiError> {
     let name = request.param(1);

@@ -7,6 +7,7 @@ mod git;
 mod gitlab;
 mod poll;
 mod report;
+mod webhook;
 
 use std::io::{self, BufWriter, Read, Write};
 
@@ -25,6 +26,7 @@ pub fn run(input: &mut dyn Read, output: &mut dyn Write) -> io::Result<()> {
     match &request.work {
         Work::Poll(poll) => reply(output, &poll::run(&request.connection, poll)),
         Work::Report(reports) => reply(output, &report::run(&request.connection, request.app.as_str(), reports)),
+        Work::Webhook { url, secret } => reply(output, &webhook::add(&request.connection, url, &secret.0).err()),
         Work::Fetch(asked) => {
             let (fetched, clone) = fetch::run(&request.connection, asked);
             reply(output, &fetched)?;

@@ -3,7 +3,7 @@
 use api::controller::{self as endpoints, Baseline, NewPreview, Repository};
 use api::phases::Phases;
 use builder::cancel::Cancel;
-use builder::{Changes, Goal, Output};
+use builder::{Changes, Context, Goal, Output};
 use forge::messages::{BRANCH, Fetch, Since, Target, Tip};
 use forge::{Deployed, Ending};
 use os::clock;
@@ -41,8 +41,14 @@ pub(super) struct Build {
 }
 
 /// The controller, with the permission to deploy one app and its previews.
-pub(super) fn controller_for(receiver: &Receiver, app: &AppId) -> Client {
+fn controller_for(receiver: &Receiver, app: &AppId) -> Client {
     receiver.builder.controller.clone().header(endpoints::FOR_APP, app.to_string())
+}
+
+/// The context of the jobs that contact an app's repository.
+pub(super) fn context_for(receiver: &Receiver, app: App) -> Context<'_> {
+    let user_controller = controller_for(receiver, &app.id);
+    Context { builder: &receiver.builder, app, user: String::new(), user_controller, cancel: Cancel::default() }
 }
 
 impl Build {

@@ -14,7 +14,7 @@ use stdx::Instant;
 use stdx::IntoTree as _;
 use types::{ApiError, AppId};
 
-use super::build::{Build, controller_for};
+use super::build::{Build, context_for};
 use super::job::Jobs;
 use crate::core::takeover::BuildAccess;
 use crate::gate::lock;
@@ -125,14 +125,7 @@ impl<'a> Worker<'a> {
         };
         let app = receiver.builder.controller.call(&endpoints::APP, &[id], &())?;
         let previews = receiver.builder.controller.call(&endpoints::PREVIEWS, &[id], &())?;
-        let user_controller = controller_for(receiver, self.app);
-        let context = Context {
-            builder: &receiver.builder,
-            app,
-            user: String::new(),
-            user_controller,
-            cancel: Cancel::default(),
-        };
+        let context = context_for(receiver, app);
         self.tracker.resume(&record);
         self.add_learned_keys(&mut record);
         if is_asked || clock::now() >= self.tracker.next_poll(&record) {

@@ -269,6 +269,8 @@ endpoints! {
     REGISTRY_DELETE: delete "/registries/:registry", Needs::Cluster, () => Registries;
     /// Set or remove the mirror of Docker Hub.
     REGISTRY_MIRROR_SET: put "/registry-mirror", Needs::Cluster, RegistryMirror => Registries;
+    /// Set the URL of the catalog of ready-made apps. Null restores the default.
+    REGISTRY_CATALOG_SET: put "/registry-catalog", Needs::Cluster, Option<String> => Registries;
     /// List the registries of an app, and those of the cluster.
     APP_REGISTRIES: get "/apps/:app/registries", Needs::App(Role::AppRead), () => Registries;
     /// Store the settings of a registry for an app.
@@ -676,6 +678,8 @@ endpoints! {
     CONNECTION_DELETE: delete "/apps/:app/connection", Needs::App(Role::AppAdmin), () => Deleted;
     /// Poll the repository now, and return when that is done; builds continue. The query `retry` builds failed, skipped and ended commits again.
     CONNECTION_SYNC: post "/apps/:app/connection/sync" ["retry"], Needs::App(Role::AppDeploy), () => Connection;
+    /// Add the connection's webhook to the repository through the forge's API, in place of any with the same URL.
+    CONNECTION_WEBHOOK: put "/apps/:app/connection/webhook", Needs::App(Role::AppAdmin), () => Connection;
     /// Stop deploying the branch's commits, and cancel its running build. Pull requests keep their previews.
     CONNECTION_PAUSE: post "/apps/:app/connection/pause", Needs::App(Role::AppDeploy), () => Connection;
     /// End a pause, or the hold after a rollback. The branch's latest commit is then deployed.

@@ -44,5 +44,8 @@ pub const COMMITS: Endpoint<(), Option<CommitRange>> = Endpoint::get("/apps/:app
 /// [`CONNECTION_SYNC`](crate::controller::CONNECTION_SYNC) for `retry`.
 pub const SYNC: Endpoint<(), ()> = Endpoint::post("/apps/:app/sync");
 
+/// Add the webhook with this URL to the repository of the app with this id.
+pub const WEBHOOK_ADD: Endpoint<String, ()> = Endpoint::post("/apps/:app/webhook");
+
 /// A forge's webhook for the app with this id, at [`HOST`].
 pub const WEBHOOK: Endpoint<Raw, Raw> = Endpoint::post("/.hooks/:app");

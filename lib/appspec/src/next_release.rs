@@ -139,6 +139,25 @@ pub fn managed_warnings<'a>(names: &'a [&str], resources: &'a [Resource]) -> imp
     })
 }
 
+/// A note for a user who changes these variables in an app of a project. `meta` is that of its release.
+#[must_use]
+pub fn project_note(app: &App, meta: &Map, names: &[&str]) -> Option<String> {
+    if types::compose::home_of(app).is_some() {
+        let command = if meta.contains_key(META_COMMIT) {
+            format!("rebuild --app {}", app.name)
+        } else {
+            "compose up".to_owned()
+        };
+        return Some(format!("the project's services get the change with its next deployment: `slipway {command}`"));
+    }
+    let project = app.meta.get(types::compose::META_PROJECT)?;
+    let owned =
+        Vec::from_iter(meta.get(types::compose::META_VARIABLES)?.split(' ').filter(|name| names.contains(name)))
+            .join(", ");
+    (!owned.is_empty())
+        .then(|| format!("warning: the file of project {project} owns {owned}, so its next deployment undoes this"))
+}
+
 /// The process type that receives an app's requests.
 #[must_use]
 pub fn web() -> ProcessType {

@@ -303,9 +303,13 @@ fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource(
     let laptop = Laptop::new(host, "wiki", "app-admin");
     laptop.write("compose.yaml", WIKI);
     laptop.said("compose up");
-    let said = laptop.sh("slipway compose up --managed cache").failed();
+    has(
+        &laptop.sh("slipway compose up --managed cache").failed(),
+        &["has no program redis-cli", "--managed was undone"],
+    );
+    let said = laptop.sh("slipway compose up --managed cache --no-copy").failed();
     has(&said, &["starts empty", "going back to its image", "--managed was undone: cache runs its image again"]);
-    assert_eq!(laptop.inside("wiki-web", "wget -qO- http://cache:6379").ok(), "start\nstart\n");
+    assert_eq!(laptop.inside("wiki-web", "wget -qO- http://cache:6379").ok(), "start\n".repeat(4));
     assert_eq!(laptop.said("compose up --dry-run").matches("unchanged ").count(), 2);
     drop(laptop);
     hosts.purge();

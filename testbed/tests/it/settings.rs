@@ -88,7 +88,8 @@ const KEYS: &[(&str, &str, &str)] = &[
 const CHECKED: &str = "healthcheck: {test: 'true'}";
 
 /// The honoured keys, or their tables, that no single job shows, with the tests that cover them.
-const OTHER_KEYS: [(&str, &str); 5] = [
+const OTHER_KEYS: [(&str, &str); 6] = [
+    ("SERVICE.x-slipway", "it has the settings of the API: `projects.rs` and `project_export.rs`"),
     (
         "EXTERNAL ROOT INCLUDE EXTENDS ENV_FILE BIND_OPTIONS MOUNT.bind SERVICE.profiles SECRET CONFIG",
         "they select and read files: the crate `compose`",

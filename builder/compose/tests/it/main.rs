@@ -3,11 +3,13 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod errors;
+mod extension;
 mod files;
 mod fuzz;
 mod merging;
 mod refusals;
 mod services;
+mod settings;
 mod variables;
 mod yaml;
 

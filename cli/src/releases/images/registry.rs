@@ -59,6 +59,15 @@ enum Verb {
         #[arg(long, conflicts_with = "url")]
         remove: bool,
     },
+    /// Read the ready-made apps of `compose new` and the dashboard from another catalog
+    Catalog {
+        /// URL of a file in the format of Coolify's templates; add #sha256=DIGEST to pin it
+        #[arg(required_unless_present = "remove")]
+        url: Option<String>,
+        /// Use the default catalog again
+        #[arg(long, conflicts_with = "url")]
+        remove: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -159,6 +168,16 @@ pub(crate) fn registry(context: &Context, args: Registry) -> Result<()> {
             let source = registries.mirror.as_deref().unwrap_or("Docker Hub itself");
             (format!("Images of docker.io are pulled from {source}"), registries)
         }
+        Verb::Catalog { url, .. } => {
+            let registries = controller.call(&endpoints::REGISTRY_CATALOG_SET, &[], &url)?;
+            (
+                format!(
+                    "Ready-made apps are read from {}",
+                    registries.catalog.as_deref().unwrap_or("the default catalog")
+                ),
+                registries,
+            )
+        }
     };
     if context.format == Format::Json {
         return term::json(&registries);
@@ -191,6 +210,7 @@ fn list(context: &Context, controller: &Client) -> Result<()> {
     } else {
         term::table(&["REGISTRY", "FOR", "USER", "CONNECTION"], &Vec::from_iter(known.registries.iter().map(row)));
     }
+    known.catalog.iter().for_each(|url| term::out(&format!("Catalog of ready-made apps: {url}")));
     if let Some(mirror) = &known.mirror {
         term::out(&format!("Mirror of docker.io: {mirror}"));
     }

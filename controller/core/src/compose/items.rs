@@ -133,6 +133,12 @@ impl Item {
     /// The phases in which it is unset and set. The route of a path needs that of its domain.
     fn phases(&self) -> (Phase, Phase) {
         match self {
+            // The app's URL must never be open without its password.
+            Item::Route(route)
+                if route.path.is_empty() && route.domain.is_empty() && route.policy.password_sha256.is_some() =>
+            {
+                (Phase::Withdraw, Phase::Prepare)
+            }
             Item::Route(route) if route.path.is_empty() => (Phase::Withdraw, Phase::Publish),
             Item::Route(_) | Item::Standby(..) | Item::Previews(_) => (Phase::Finish, Phase::Settle),
             Item::Link(_) => (Phase::Finish, Phase::Prepare),

@@ -18,6 +18,8 @@ use super::items::Item;
 pub(super) const META_REPLICAS: &str = "compose.replicas";
 /// The key of an app with the services that it depends on, separated by spaces.
 pub(super) const META_DEPENDS_ON: &str = "compose.depends_on";
+/// The key of an app with the other services whose URLs or variables it has, separated by spaces.
+pub(super) const META_REFERENCES: &str = "compose.references";
 /// The key of an app that stands for a managed resource, with its engine.
 pub(super) const META_MANAGED: &str = "compose.managed";
 /// The key of an app with the release that was current when it was stopped.
@@ -246,8 +248,16 @@ impl Settings {
     /// Whether it only records what the file has said.
     #[must_use]
     pub fn is_bookkeeping(&self) -> bool {
-        let records =
-            [META_REPLICAS, META_DEPENDS_ON, META_STOPPED, META_VOLUMES, META_APPLIED, META_OWNED, META_ENVIRONMENT];
+        let records = [
+            META_REPLICAS,
+            META_DEPENDS_ON,
+            META_REFERENCES,
+            META_STOPPED,
+            META_VOLUMES,
+            META_APPLIED,
+            META_OWNED,
+            META_ENVIRONMENT,
+        ];
         self.link.is_empty() && self.unlink.is_empty() && self.meta.keys().all(|key| records.contains(&key.as_str()))
     }
 

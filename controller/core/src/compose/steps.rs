@@ -22,8 +22,8 @@ use super::proxy;
 use super::schedule::{Phase, Plan, ServicePlan, Step};
 use super::sharing::{self, Targets};
 use super::state::{
-    Cluster, META_APPLIED, META_COPY, META_DEPENDS_ON, META_MANAGED, META_OWNED, META_REPLICAS, META_STOPPED,
-    META_VOLUMES, Member, Settings,
+    Cluster, META_APPLIED, META_COPY, META_DEPENDS_ON, META_MANAGED, META_OWNED, META_REFERENCES, META_REPLICAS,
+    META_STOPPED, META_VOLUMES, Member, Settings,
 };
 use super::target::{Inputs, META_AFTER, Target};
 use super::variables::{self, Resolved, Secrets};
@@ -346,6 +346,9 @@ impl ServicePlan {
         let differences = inputs.differences(&target);
         if let Some(member) = inputs.member() {
             self.link(inputs, member, databases)?;
+            let mut record = Settings::default();
+            record.set(&member.app, META_REFERENCES, variables::references(resolved, inputs.service));
+            self.configure(Phase::Finish, record, "");
             let is_scaled = target.counts().iter().any(|(kind, count)| member.counts.get(kind).unwrap_or(&0) != count);
             if differences.is_empty() && is_scaled && member.exit_status().is_none() {
                 self.add(Phase::Start, Step::Scale(target.counts()), &format!("replicas {}", target.jobs));

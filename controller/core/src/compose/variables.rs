@@ -168,6 +168,13 @@ pub(super) fn sources<'a>(resolved: &'a Resolved, service: &str) -> impl Iterato
         .filter_map(|name| resolved.project.variables[name].service.as_ref())
 }
 
+/// The other services whose URLs or variables a service uses, separated by spaces.
+pub(super) fn references(resolved: &Resolved, service: &str) -> String {
+    let used = resolved.used.get(service).into_iter().flatten().map(|name| &resolved.project.variables[name]);
+    let others = used.flat_map(|one| [&one.url, &one.host, &one.service]).flatten().map(String::as_str);
+    Vec::from_iter(BTreeSet::from_iter(others.filter(|other| *other != service))).join(" ")
+}
+
 pub(super) fn resolve(project: &ComposeProject, cluster: &Cluster) -> Result<Resolved, ApiError> {
     if project.variables.len() > VARIABLES_MAX {
         return Err(ApiError::invalid("x-slipway.variables", &format!("has more than {VARIABLES_MAX} entries")));

@@ -14,7 +14,7 @@ use rpc_server::serve::Call;
 use stdx::IntoTree as _;
 use types::access::Role;
 use types::app::App;
-use types::app::Map;
+use types::compose::{META_ENVIRONMENT, META_PROJECT, META_SERVICE};
 use types::route::{Route, RouteKind};
 use types::{ApiError, AppId, ProcessType};
 
@@ -42,7 +42,14 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<AppSummaries,
     let [offset, count] = [call.number("offset")?.unwrap_or(0), count].map(|n| n.try_into().unwrap_or(usize::MAX));
     let mut all = matching(controller, call)?;
     let total = all.len();
-    all.sort_by(|a, b| (a.0.state.min(AppState::Up), &a.0.name).cmp(&(b.0.state.min(AppState::Up), &b.0.name)));
+    // A project is as urgent as the most urgent of its apps.
+    let group = |app: &AppSummary| (app.project.clone().unwrap_or_else(|| app.name.to_string()), app.project.is_some());
+    let mut states = BTreeMap::new();
+    for (app, _) in &all {
+        let state = states.entry(group(app)).or_insert(AppState::Up);
+        *state = app.state.min(*state);
+    }
+    all.sort_by_cached_key(|(app, _)| (states[&group(app)], group(app), app.name.clone()));
     let page = all.into_iter().skip(offset).take(count);
     let mut apps =
         page.map(|(summary, release)| complete(controller, summary, release)).collect::<Result<Vec<_>, _>>()?;
@@ -69,7 +76,11 @@ fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Opt
         }
     };
     // Metadata can be large.
-    let slim = |app: App| is_selected(&app).then(|| App { meta: Map::new(), ..app });
+    let slim = |mut app: App| {
+        let is_selected = is_selected(&app);
+        app.meta.retain(|key, _| [META_PROJECT, META_SERVICE, META_ENVIRONMENT].contains(&key.as_str()));
+        is_selected.then_some(app)
+    };
     let (apps, deploying, formations) = match call.query("app") {
         Some(name) => {
             let id = APP_NAMES.get(store, &[name])?.map(|row| row.value);
@@ -111,6 +122,9 @@ fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Opt
             version: None,
             deployment: None,
             traffic: Vec::new(),
+            project: app.meta.get(META_PROJECT).cloned(),
+            service: app.meta.get(META_SERVICE).cloned(),
+            environment: app.meta.get(META_ENVIRONMENT).cloned(),
         };
         (summary, app.release.clone())
     };

@@ -31,9 +31,11 @@ fn read(controller: &Controller, app: Option<&AppId>) -> Result<RegistryRecord, 
 /// The change that stores a sealed record. Its event has no settings.
 fn put(record: &RegistryRecord, subject: &str) -> Change {
     let id = [RegistryRecord::id_of(record.app.as_ref())];
-    let change = Change::new().with(|txn| match record.registries.is_empty() && record.mirror.is_none() {
-        true => txn.delete(&REGISTRIES.key(&id)),
-        false => REGISTRIES.put_in(txn, &id, record),
+    let change = Change::new().with(|txn| {
+        match record.registries.is_empty() && record.mirror.is_none() && record.catalog.is_none() {
+            true => txn.delete(&REGISTRIES.key(&id)),
+            false => REGISTRIES.put_in(txn, &id, record),
+        }
     });
     change.tell(record.app.as_ref(), "registry", subject, json(&Vec::from_iter(record.registries.keys())))
 }
@@ -74,7 +76,8 @@ fn view(records: &[RegistryRecord], role: Role) -> Registries {
         }));
     }
     let mirror = records.iter().find_map(|record| record.mirror.clone());
-    Registries { registries, mirror, architecture: std::env::consts::ARCH.to_owned() }
+    let catalog = records.iter().find_map(|record| record.catalog.clone());
+    Registries { registries, mirror, catalog, architecture: std::env::consts::ARCH.to_owned() }
 }
 
 /// The records that apply to a request: its app's, then the cluster's.
@@ -102,7 +105,7 @@ pub(crate) fn set(controller: &Controller, call: &Call, new: &RegistrySettings) 
     let app = app_of(controller, call)?;
     let name = name_of(call, app.as_ref())?;
     let registries = [(name.clone(), validate::settings(new)?)].into();
-    let mut sealed = RegistryRecord { app, registries, mirror: None };
+    let mut sealed = RegistryRecord { app, registries, ..RegistryRecord::default() };
     secrets::seal_texts(controller, &sealed.owner(), sealed.passwords())?;
     edit(controller, call, &name, |record| {
         let old = record.registries.get(&name).cloned().unwrap_or_default();
@@ -134,6 +137,15 @@ pub(crate) fn set_mirror(controller: &Controller, call: &Call, new: &RegistryMir
     let url = new.url.as_deref().map(validate::mirror).transpose()?;
     edit(controller, call, "mirror", |record| {
         record.mirror.clone_from(&url);
+        Ok(())
+    })
+}
+
+/// `PUT /registry-catalog`
+pub(crate) fn set_catalog(controller: &Controller, call: &Call, url: Option<&str>) -> Result<Registries, ApiError> {
+    let url = url.map(validate::catalog).transpose()?;
+    edit(controller, call, "catalog", |record| {
+        record.catalog.clone_from(&url);
         Ok(())
     })
 }
@@ -174,6 +186,7 @@ pub(crate) fn restored(controller: &Controller, record: &RegistryRecord) -> Resu
         checked.registries.insert(validate::name("registry", name)?, validate::settings(settings)?);
     }
     checked.mirror = record.mirror.as_deref().filter(|_| record.app.is_none()).map(validate::mirror).transpose()?;
+    checked.catalog = record.catalog.as_deref().filter(|_| record.app.is_none()).map(validate::catalog).transpose()?;
     secrets::seal_texts(controller, &checked.owner(), checked.passwords())?;
     validate::size(&checked)?;
     Ok(put(&checked, RegistryRecord::id_of(record.app.as_ref())))

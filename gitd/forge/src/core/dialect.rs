@@ -107,6 +107,23 @@ impl Dialect {
         })
     }
 
+    /// The webhook for pushes, pull requests and checks.
+    pub(crate) fn webhook(self, url: &str, secret: &str) -> Change {
+        let config = json!({ "url": url, "content_type": "json", "secret": secret });
+        let body = match self.0 {
+            ForgeKind::Gitlab => {
+                json!({ "url": url, "token": secret, "push_events": true, "merge_requests_events": true, "pipeline_events": true })
+            }
+            ForgeKind::Gitea => {
+                json!({ "type": "gitea", "active": true, "events": ["push", "pull_request", "status"], "config": config })
+            }
+            ForgeKind::Github | ForgeKind::Git => {
+                json!({ "name": "web", "active": true, "events": ["push", "pull_request", "status", "workflow_run"], "config": config })
+            }
+        };
+        Change { method: "POST", path: "/hooks".to_owned(), body }
+    }
+
     /// The status of a commit, unless the report is only for the comment.
     pub(crate) fn status(self, app: &str, report: &Report) -> Option<Change> {
         let (state, gitlab, description) = match report.status {

@@ -50,6 +50,13 @@ pub enum Work {
     Fetch(Fetch),
     /// The reply is a [`Reported`].
     Report(Vec<Report>),
+    /// Add a webhook. The reply is a [`Failure`], or null.
+    Webhook {
+        /// Its URL.
+        url: String,
+        /// Its secret.
+        secret: api::keyring::Confidential,
+    },
 }
 
 /// A request for the repository's current state.

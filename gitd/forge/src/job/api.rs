@@ -53,7 +53,8 @@ impl Api {
     }
 
     pub(super) fn change(&self, change: &Change) -> Result<Value, Failure> {
-        self.send(change.method, &change.path, change.body.to_string().as_bytes()).map(|(value, _)| value)
+        let body = if change.body.is_null() { String::new() } else { change.body.to_string() };
+        self.send(change.method, &change.path, body.as_bytes()).map(|(value, _)| value)
     }
 
     /// Passes the array at `pointer` in each page to `take`, until that returns false. Returns whether the list was read to its end.
@@ -118,7 +119,9 @@ impl Api {
         let bytes = response.body(BODY_BYTES_MAX).map_err(|error| format!("the forge's API: {error}"))?;
         let value = serde_json::from_slice::<Value>(&bytes);
         let status = response.status;
-        if (200..300).contains(&status) {
+        if status == 204 {
+            return Ok((Value::Null, false));
+        } else if (200..300).contains(&status) {
             let has_next = response.headers("link").any(|link| link.contains("rel=\"next\""));
             let has_next = has_next || response.header("x-next-page").is_some_and(|page| !page.is_empty());
             return value.map(|value| (value, has_next)).map_err(|_| self.unexpected());

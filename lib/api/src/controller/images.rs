@@ -85,6 +85,9 @@ pub struct RegistryRecord {
     pub registries: BTreeMap<String, RegistrySettings>,
     /// The URL of the cluster's mirror of Docker Hub.
     pub mirror: Option<String>,
+    /// The URL of the cluster's catalog of ready-made apps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub catalog: Option<String>,
 }
 
 impl RegistryRecord {
@@ -114,6 +117,9 @@ pub struct Registries {
     pub registries: Vec<KnownRegistry>,
     /// The URL of the mirror that is used instead of Docker Hub.
     pub mirror: Option<String>,
+    /// The URL of the catalog of ready-made apps, unless it is the default one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub catalog: Option<String>,
     /// The CPU architecture that images must have: `x86_64` or `aarch64`.
     pub architecture: String,
 }

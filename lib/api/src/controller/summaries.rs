@@ -38,6 +38,15 @@ pub struct AppSummary {
     pub deployment: Option<DeploymentSummary>,
     /// The requests and the 5xx responses of the last hour, in steps of two minutes. Empty unless requested.
     pub traffic: Vec<(u64, u64)>,
+    /// Its Compose project. The apps of one are listed together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
+    /// Its service in that project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
+    /// The environment that the project is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<String>,
 }
 
 /// The state of an app. The order is that of urgency.

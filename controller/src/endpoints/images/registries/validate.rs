@@ -32,6 +32,16 @@ pub(super) fn mirror(url: &str) -> Result<String, ApiError> {
     Ok(format!("{scheme}://{}", name("url", rest)?))
 }
 
+/// Every user can read the URL, so it must have no login.
+pub(super) fn catalog(url: &str) -> Result<String, ApiError> {
+    let rest = url.strip_prefix("https://").or(url.strip_prefix("http://")).unwrap_or_default();
+    let has_host = rest.split(['/', '#', '?']).next().is_some_and(|host| !host.is_empty() && !host.contains('@'));
+    let is_valid = has_host && url.len() <= 2_000 && url.bytes().all(|byte| byte.is_ascii_graphic());
+    is_valid
+        .then(|| url.to_owned())
+        .ok_or_else(|| ApiError::invalid("the catalog", "must be an http or https URL without a login"))
+}
+
 pub(super) fn settings(new: &RegistrySettings) -> Result<RegistrySettings, ApiError> {
     if let Some(login) = &new.login {
         let fits = |text: &str| (1..=REGISTRY_LOGIN_BYTES_MAX).contains(&text.len()) && !text.contains('\0');

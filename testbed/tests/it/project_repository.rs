@@ -1,0 +1,323 @@
+//! A project in a real Gitea: merges, previews of all services, and hostile pull requests.
+
+use api::controller::{self as endpoints, Head, HeadStatus};
+use serde_json::{Value, json};
+use testbed::cluster::Options;
+use testbed::scenario::previews::forge::{Forge, REPOSITORY, connection};
+use testbed::scenario::previews::{Inventory, LIMIT, get, list};
+use testbed::{Cluster, images, shell};
+
+use crate::laptop::{Laptop, has};
+use crate::projects::postgres_programs;
+
+const SHOP: &str = r#"
+x-slipway:
+  variables:
+    SESSION: {generate: hex}
+    STRIPE: {stored: true, default: unset}
+    LIVE_ONLY: {stored: true, default: unset}
+    API_URL: {url: api}
+  previews:
+    fork: true
+    inherit: [STRIPE=STRIPE_TEST]
+    service: api
+    scrub: psql $$DATABASE_URL -c "update people set mail = 'nobody'"
+    seed: psql $$DATABASE_URL -c "insert into people values ('seeded')"
+    idle_s: 30
+services:
+  web:
+    build: .
+    environment: {API_URL: "${API_URL}"}
+    ports: [8080]
+    x-slipway: {builder: buildpacks, directory: web, paths: [web]}
+  api: &api
+    build: api
+    environment:
+      DATABASE_URL: postgres://postgres:local@db/shop
+      REDIS_URL: redis://cache:6379
+      SESSION: ${SESSION}
+      STRIPE: ${STRIPE}
+      LIVE_ONLY: ${LIVE_ONLY}
+    ports: [8080]
+    depends_on: [db, cache]
+    stop_grace_period: 0s
+    x-slipway: {builder: dockerfile}
+  worker:
+    <<: *api
+    command: sleep 100000
+    ports: []
+  db:
+    image: postgres:18
+    environment: {POSTGRES_PASSWORD: local, POSTGRES_DB: shop}
+    x-slipway: {managed: true}
+  cache:
+    image: redis:7
+    x-slipway: {managed: true}
+"#;
+
+const API: &str = "FROM tools:1\nCOPY index.html /www/\nCMD httpd -f -p $PORT -h /www\n";
+
+struct Shop<'a> {
+    host: &'a Cluster,
+    forge: Forge,
+    laptop: Laptop<'a>,
+}
+
+impl Shop<'_> {
+    /// Waits until a commit of the branch, or of a pull request, is deployed or has failed.
+    fn wait(&self, number: Option<u64>, commit: &str) -> Head {
+        testkit::wait_until(&format!("the end of {commit}"), LIMIT, || {
+            let state = connection(self.host, "shop").state;
+            let head = number.map_or(state.branch.as_ref(), |number| state.pull_requests.get(&number));
+            head.filter(|head| {
+                head.commit == commit && matches!(head.status, HeadStatus::Deployed | HeadStatus::Failed)
+            })
+            .cloned()
+        })
+    }
+
+    #[track_caller]
+    fn deployed(&self, number: Option<u64>, commit: &str) -> Head {
+        let head = self.wait(number, commit);
+        let log = self.host.slipway(&["builds", "log", "--app", head.app.as_ref().map_or("shop", |app| app.as_str())]);
+        testbed::say(&log.stdout);
+        assert_eq!(head.status, HeadStatus::Deployed, "{head:?}");
+        head
+    }
+
+    fn sql(&self, app: &str, statement: &str) -> String {
+        self.laptop.inside(app, &format!("psql $DATABASE_URL -Atqc \"{statement}\"")).ok()
+    }
+
+    fn builds(&self, app: &str) -> Vec<endpoints::Build> {
+        self.host.controller().call(&endpoints::BUILDS, &[app], &()).unwrap()
+    }
+
+    /// The app of a service of a project.
+    fn app(&self, project: &str, service: &str) -> String {
+        let services = self.host.controller().call(&endpoints::COMPOSE, &[project], &()).unwrap();
+        services.into_iter().find(|one| one.service == service).unwrap().app.to_string()
+    }
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_project_deploys_from_gitea_and_previews_all_services() {
+    let host = &Cluster::start(Options { disk_bytes: Some(16 << 30), has_reflinks: true, ..Options::default() });
+    host.load_layers(&["postgresql-18", "redis"]);
+    images::import(
+        host,
+        "tools:1",
+        &[images::busybox(), images::programs(&[&postgres_programs().join("psql")])],
+        &json!({}),
+    );
+    let files =
+        [("compose.yaml", SHOP), ("web/index.html", "web one"), ("api/Dockerfile", API), ("api/index.html", "api one")];
+    let shop = Shop { host, forge: Forge::start(host, &files), laptop: Laptop::new(host, "shop", "app-admin") };
+    let Shop { forge, laptop, .. } = &shop;
+    laptop.write("token", &forge.token);
+
+    laptop.said("create shop --no-remote");
+    laptop
+        .said(&format!("repo connect {}/owner/site.git --forge gitea --token --webhook --app shop < token", forge.url));
+    shop.deployed(None, &forge.git(&["rev-parse", "HEAD"]));
+    assert_eq!([get(host, "shop-web", "/").body, get(host, "shop-api", "/").body], ["web one", "api one"]);
+    shop.sql("shop-worker", "create table people as select current_user::text || chr(64) as mail");
+    laptop.said("repo set --webhook --app shop");
+    assert_eq!(forge.api("GET", &format!("{REPOSITORY}/hooks"), &Value::Null).as_array().unwrap().len(), 1);
+
+    laptop.said("env set STRIPE=live-key STRIPE_TEST=test-key LIVE_ONLY=live-only --app shop");
+    let web = laptop.jobs("shop-web");
+    shop.deployed(None, &forge.push("main", &[("api/index.html", "api two")]));
+    assert_eq!(get(host, "shop-api", "/").body, "api two");
+    assert_eq!(["shop-web", "shop-api", "shop-worker"].map(|app| shop.builds(app).len()), [1, 2, 0]);
+    assert_eq!(laptop.jobs("shop-web"), web, "an unchanged service was restarted");
+
+    let inventory = Inventory::of(host);
+    let (number, preview) = preview(&shop);
+    isolation(&shop, &preview);
+    sleep_and_reset(&shop, &preview);
+    hostile(&shop, number);
+    let ids = inventory.newer_apps(host);
+    forge.set_open(number, false);
+    inventory.wait_until_restored(host, &ids);
+}
+
+fn preview(shop: &Shop<'_>) -> (u64, String) {
+    let Shop { host, forge, .. } = shop;
+    let commit = forge.push("change", &[("web/index.html", "web two")]);
+    let (start, number) = (os::clock::now(), forge.open("owner", "change"));
+    shop.wait(Some(number), &commit);
+    let took = os::clock::now().since(start);
+    let head = shop.deployed(Some(number), &commit);
+    let name = head.app.unwrap().to_string();
+    let [web, api] = ["web", "api"].map(|service| shop.app(&name, service));
+    let build_ms: u64 = shop.builds(&web)[0].phases.iter().map(|phase| phase.millis).sum();
+    testbed::say(&format!("the whole preview took {took:.1?}, with {build_ms} ms for the build of web"));
+    assert!(shop.builds(&api).is_empty(), "an unchanged service was built");
+    assert_eq!([&web, &api, "shop-web"].map(|app| get(host, app, "/").body), ["web two", "api two", "web one"]);
+    assert_eq!(shop.laptop.inside(&web, "echo -n $API_URL").ok(), head.urls["api"].trim_end_matches('/'));
+    assert_eq!(shop.sql(&shop.app(&name, "worker"), "select mail from people order by mail"), "nobody\nseeded\n");
+    let comments = testkit::wait_until("the comment", LIMIT, || {
+        let comments = forge.api("GET", &format!("{REPOSITORY}/issues/{number}/comments"), &Value::Null);
+        comments.to_string().contains(&head.urls["api"]).then_some(comments)
+    });
+    assert!(comments.as_array().unwrap().len() == 1 && comments.to_string().contains(&head.urls["web"]), "{comments}");
+    (number, name)
+}
+
+/// Each attempt works from production, which shows that it could work.
+fn isolation(shop: &Shop<'_>, preview: &str) {
+    let (laptop, worker) = (&shop.laptop, shop.app(preview, "worker"));
+    let of_production = |script: &str| laptop.inside("shop-api", script).ok().trim().to_owned();
+    let address = |variable: &str| of_production(&format!("echo ${variable} | sed \"s/.*@//;s,/.*,,;s/:/ /\""));
+    let resolved = |variable: &str| {
+        let (host, port) =
+            address(variable).split_once(' ').map(|(host, port)| (host.to_owned(), port.to_owned())).unwrap();
+        format!(
+            "{} {port}",
+            of_production(&format!(
+                "nslookup -type=a {host}. | sed -n \"s/^Address: \\([0-9.]*\\)$/\\1/p\" | head -n1"
+            ))
+        )
+    };
+    let targets = [resolved("DATABASE_URL"), resolved("REDIS_URL"), format!("{} 8080", of_production("hostname -i"))];
+    let connections = targets.map(|target| format!("nc -z -w 2 {target}"));
+    for attempt in
+        connections.into_iter().chain([format!("PGCONNECT_TIMEOUT=2 psql {} -l", of_production("echo $DATABASE_URL"))])
+    {
+        let _ = laptop.inside("shop-worker", &attempt).ok();
+        assert_ne!(laptop.inside(&worker, &attempt).code, 0, "{attempt}");
+    }
+    assert_eq!(
+        laptop.inside(&worker, "echo $STRIPE $LIVE_ONLY; wget -qO- http://web:8080").ok(),
+        "test-key unset\nweb two"
+    );
+    let variables = laptop.inside(&worker, "env").ok();
+    for secret in of_production("echo $STRIPE $LIVE_ONLY $SESSION $DATABASE_URL $REDIS_URL").split(' ') {
+        assert!(secret.len() > 7 && !variables.contains(secret), "{secret}");
+    }
+}
+
+fn sleep_and_reset(shop: &Shop<'_>, preview: &str) {
+    let Shop { host, laptop, .. } = shop;
+    let [web, worker] = ["web", "worker"].map(|service| shop.app(preview, service));
+    shop.sql(&worker, "delete from people");
+    testkit::wait_until("the sleep", LIMIT, || {
+        (list(host, "shop")[0].state == "sleeping" && laptop.jobs(&worker).is_empty()).then_some(())
+    });
+    assert_eq!(get(host, &web, "/").body, "web two");
+    testkit::wait_until("the worker", LIMIT, || laptop.jobs(&worker).pop());
+    assert_eq!(shop.sql(&worker, "select count(*) from people"), "0\n");
+    laptop.said(&format!("previews reset {preview} --app shop"));
+    assert_eq!(shop.sql(&worker, "select mail from people order by mail"), "nobody\nseeded\n");
+}
+
+/// Further keys of a pull request's file. `PROBE` starts a service.
+const HOSTILE: [&str; 22] = [
+    "name: bank\nservices: {x: {PROBE}}",
+    "services: {x: {PROBE, x-slipway: {app: bank}}}",
+    "services: {x: {PROBE, x-slipway: {app: shop-api, builder: image}}}",
+    "services: {x: {PROBE, ports: [80], x-slipway: {routes: [{domain: bank.example.test, path: /login}]}}}",
+    "services: {x: {PROBE, ports: [80], x-slipway: {routes: [{domain: shop-web.slipway.localhost, path: /a}, {domain: '*.example.test'}]}}}",
+    "services: {x: {PROBE, ports: ['3222:22', '3443:443'], x-slipway: {routes: [{type: tcp, port: 3333}]}}}",
+    "services: {x: {PROBE, x-slipway: {builder: image, processes: {web: {ports: [{port: 80, proto: tcp, host_port: 3444}]}}}}}",
+    "services: {x: {PROBE, volumes: ['a:/a', 'b:/b']}}\nvolumes: {a: {external: true, name: bank_vault}, b: {name: vault}}",
+    "services: {x: {PROBE, volumes: ['/etc:/a', '/var/run/docker.sock:/b']}}",
+    "services: {x: {PROBE, volumes: ['a:/a']}}\nvolumes: {a: {x-slipway: {from: /etc/hostname, standby: true}}}",
+    "services: {x: {PROBE, env_file: [../../../proc/self/environ]}}",
+    "services: {x: {PROBE, secrets: [a]}}\nsecrets: {a: {file: /data/ssh_host_ed25519_key}}",
+    "services: {x: {PROBE, environment: {A: '${A}'}}}\nx-slipway: {variables: {A: {command: 'touch /tmp/MARK /data/MARK; echo live-key'}}}",
+    "services: {x: {PROBE, environment: [STRIPE, LIVE_ONLY, 'A=${LIVE_ONLY:-}', 'B=${PATH:-}']}}",
+    "services: {x: {PROBE, environment: {A: '${A}'}}}\nx-slipway: {variables: {A: {service: bank, variable: PIN}}}",
+    "services: {x: {PROBE}}\nx-slipway: {previews: {inherit: [LIVE_ONLY], source: bank, scrub: '', max: 100}}",
+    "services: {x: {PROBE, x-slipway: {links: [bank, shop-api]}}}",
+    "services: {x: {PROBE, networks: [a], container_name: bank-web, hostname: shop-api-web}}\nnetworks: {a: {external: true, name: bank}}",
+    "services: {x: {PROBE, privileged: true, network_mode: host}}",
+    "services: {x: {PROBE, x-slipway: {builder: image, datastores: [{engine: redis, service: bank}]}}}",
+    "services: {x: {PROBE, x-slipway: {builder: image, processes: {web: {count: 50, omni: true, priority: high}}, tasks: {t: {command: 'true', schedule: '@hourly'}}}}}",
+    "include: [/etc/passwd]\nservices: {x: {PROBE}}",
+];
+
+/// The settings, jobs, routes, links, volumes and datastores of all apps that are not previews.
+fn outside(host: &Cluster) -> Vec<Value> {
+    let controller = host.controller();
+    let apps = ["bank", "shop", "shop-web", "shop-api", "shop-worker", "shop-db", "shop-cache"].map(|name| {
+        let mut jobs = controller.call(&endpoints::JOBS, &[name], &()).unwrap();
+        jobs.retain(|job| json!(job)["state"] == "up");
+        json!([
+            controller.call(&endpoints::APP, &[name], &()).unwrap(),
+            controller.call(&endpoints::ROUTES, &[name], &()).unwrap(),
+            controller.call(&endpoints::LINKS, &[name], &()).unwrap(),
+            controller.call(&endpoints::RESOURCES, &[name], &()).unwrap(),
+            Vec::from_iter(jobs.into_iter().map(|job| job.id)),
+        ])
+    });
+    let names = host
+        .json(&["apps"])
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|app| app["preview"].is_null())
+        .map(|app| app["name"].clone())
+        .collect();
+    apps.into_iter()
+        .chain([names, host.slipway(&["exec", "--app", "bank", "web", "--", "ls", "/vault"]).ok().into()])
+        .collect()
+}
+
+fn hostile(shop: &Shop<'_>, number: u64) {
+    let Shop { host, forge, laptop } = shop;
+    for command in [
+        "create bank --no-remote",
+        "env set PIN=bank-secret",
+        "route add bank.example.test",
+        "volume create vault",
+        "volume attach vault web /vault",
+    ] {
+        laptop.said(&format!("{command}{}", if command.starts_with("create") { "" } else { " --app bank" }));
+    }
+    laptop.said("deploy tools:1 --port 8080 --app bank -- sh -c 'echo gold > /vault/gold; exec httpd -f -p 8080'");
+    let mut image = host.command(&host.binary());
+    images::write_layout(&host.path("probe"), &[images::busybox()], &json!({}));
+    let _ = shell::run(image.args([
+        "image",
+        "import",
+        host.path("probe").to_str().unwrap(),
+        "--name",
+        "probe:1",
+        "--shared",
+    ]))
+    .ok();
+    let (before, mut deployed) = (outside(host), 0);
+    for file in HOSTILE {
+        let probe = "image: 'probe:1', command: [sh, -c, 'touch /a/x /b/x; exec httpd -f -p $${PORT:-80}'], expose: [80], stop_grace_period: 0s";
+        let head = shop.wait(Some(number), &forge.push("change", &[("compose.yaml", &file.replace("PROBE", probe))]));
+        testbed::say(&format!("{file}\n  {:?} {}", head.status, head.message));
+        assert_eq!(outside(host), before, "{file}");
+        if head.status == HeadStatus::Deployed {
+            deployed += 1;
+            check_confined(shop, &shop.app(head.app.unwrap().as_str(), "x"));
+        }
+    }
+    assert!(deployed >= 12, "only {deployed} files were deployed, so the others prove little");
+}
+
+fn check_confined(Shop { host, laptop, .. }: &Shop<'_>, app: &str) {
+    let controller = host.controller();
+    let routes = controller.call(&endpoints::ROUTES, &[app], &()).unwrap();
+    assert!(
+        routes.iter().all(|route| route.port == 0 && route.domain == format!("{app}.slipway.localhost")),
+        "{routes:?}"
+    );
+    assert!(controller.call(&endpoints::LINKS, &[app], &()).unwrap().is_empty());
+    assert!(controller.call(&endpoints::TASKS, &[app], &()).unwrap().is_empty());
+    let release = controller.call(&endpoints::APP_RELEASE, &[app], &()).unwrap();
+    assert!(
+        release.processes.values().all(|spec| !spec.omni && spec.ports.iter().all(|port| port.host_port.is_none()))
+    );
+    assert_eq!(laptop.jobs(app).len(), 1);
+    let seen = laptop.inside(app, "cat /a/* /b/* /run/secrets/* 2>/dev/null; env").ok();
+    has(&seen, &["SLIPWAY_PREVIEW_HOST"]);
+    assert!(["live-", "bank-secret", "gold"].iter().all(|secret| !seen.contains(secret)), "{seen}");
+}

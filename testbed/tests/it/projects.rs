@@ -1,0 +1,230 @@
+//! The keys `x-slipway`: secrets, references, drift, plans, environments, the copy of a database, and ready-made apps.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use testbed::scenario::previews::get;
+use testbed::{Cluster, images};
+
+use crate::laptop::{Laptop, has};
+use crate::single_host;
+
+const SHOP: &str = r#"
+name: shop
+x-slipway:
+  environments: [staging, production]
+  variables:
+    SESSION: {generate: hex, length: 24}
+    MAIL: {command: "echo mail-secret"}
+    STRIPE: {stored: true}
+    API_URL: {url: api}
+    API_MODE: {service: api, variable: MODE}
+services:
+  web:
+    build: {context: web, args: {API_URL: "${API_URL}"}}
+    environment: {SESSION: "${SESSION}", API_MODE: "${API_MODE}"}
+    ports: [8080]
+    depends_on: [api]
+    stop_grace_period: 0s
+    x-slipway:
+      builder: dockerfile
+      routes: [{policy: {response_headers: {X-Shop: open}}}]
+      tasks: {report: {command: "echo done", schedule: "0 3 * * *"}}
+  api:
+    image: box:1
+    command: httpd -f -p 80 -h /www
+    environment: {SESSION: "${SESSION}", MAIL: "${MAIL}", STRIPE: "${STRIPE}", MODE: live}
+    ports: [80]
+    volumes: ["files:/files"]
+    stop_grace_period: 0s
+volumes: {files: {}}
+"#;
+
+const WEB: &str = "FROM box:1\nARG API_URL\nRUN echo one $API_URL > /www/index.html\nCMD httpd -f -p $PORT -h /www\n";
+
+fn variable(laptop: &Laptop<'_>, app: &str, name: &str) -> String {
+    laptop.inside(app, &format!("echo -n ${name}")).ok()
+}
+
+#[test]
+fn cluster_project_file_has_secrets_references_drift_and_environments() {
+    let host = &single_host();
+    images::import(host, "box:1", &[images::busybox()], &json!({}));
+    let laptop = &Laptop::new(host, "shop", "app-admin");
+    laptop.write("compose.yaml", SHOP);
+    laptop.write("web/Dockerfile", WEB);
+    has(&laptop.sh("slipway compose up").failed(), &["STRIPE", "slipway env set"]);
+    has(&laptop.said("env set STRIPE=stripe-secret --app shop"), &["`slipway compose up`"]);
+    let said = laptop.said("compose up");
+    let session = variable(laptop, "shop-web", "SESSION");
+    assert!(session.len() == 24 && !said.contains(&session) && !said.contains("stripe-secret"), "{session}");
+    assert_eq!(
+        laptop.inside("shop-api", "echo $SESSION $MAIL $STRIPE").ok(),
+        format!("{session} mail-secret stripe-secret\n")
+    );
+    assert_eq!(variable(laptop, "shop-web", "API_MODE"), "live");
+    has(&get(host, "shop-web", "/").body, &["one http://shop-api.slipway.localhost"]);
+    has(&laptop.said("task --app shop-web"), &["report"]);
+    laptop.said("compose up --dry-run --exit-code");
+
+    drift(laptop);
+    stale_plan(laptop);
+    promotion(laptop);
+    assert_eq!(variable(laptop, "shop-web", "SESSION"), session, "a generated secret has changed");
+    assert_ne!(variable(laptop, "shop-staging-web", "SESSION"), session);
+
+    laptop.write(
+        "compose.yaml",
+        "name: shop\nservices: {other: {image: 'box:1', command: httpd -f -p 80, expose: [80]}}",
+    );
+    has(&laptop.said("compose up --remove-orphans --dry-run"), &["stop shop-api", "remove shop-web"]);
+    laptop.said("compose up --remove-orphans --delete-data --yes");
+    has(&laptop.said("trash"), &["shop-api", "shop-web"]);
+}
+
+fn drift(laptop: &Laptop<'_>) {
+    has(&laptop.said("env set MODE=by-hand OWN=kept --app shop-api"), &["the file of project shop owns MODE,"]);
+    laptop.said("task remove report --app shop-web");
+    let plan = laptop.sh("slipway compose up --dry-run --exit-code 2>&1");
+    assert!(plan.code == 5 && !plan.stdout.contains("by-hand"), "{plan}");
+    has(&plan.stdout, &["are undone: environment MODE", "are undone: task report"]);
+    laptop.said("compose up");
+    assert_eq!(laptop.inside("shop-api", "echo $MODE $OWN").ok(), "live kept\n");
+    laptop.said("compose up --dry-run --exit-code");
+}
+
+fn stale_plan(laptop: &Laptop<'_>) {
+    laptop.write("compose.yaml", SHOP.replace("X-Shop: open", "X-Shop: closed"));
+    let id =
+        || serde_json::from_str::<Value>(&laptop.sh("slipway compose up --dry-run --json").ok()).unwrap()["id"].clone();
+    let reviewed = id();
+    laptop.said("env set OWN=changed --app shop-api");
+    has(&laptop.sh(&format!("slipway compose up --expect {reviewed}")).failed(), &["the plan is stale"]);
+    let jobs = laptop.jobs("shop-web");
+    has(&laptop.said(&format!("compose up --expect {}", id())), &["update shop-web: route URL"]);
+    assert_eq!(laptop.jobs("shop-web"), jobs);
+}
+
+fn promotion(laptop: &Laptop<'_>) {
+    laptop.write("compose.staging.yaml", "services: {api: {environment: {MODE: test, STRIPE: test}}}");
+    laptop.write("web/Dockerfile", WEB.replace("one $API_URL", "two"));
+    laptop.said("compose up --environment staging");
+    assert_eq!(variable(laptop, "shop-staging-web", "API_MODE"), "test");
+    has(&get(laptop.host, "shop-web", "/").body, &["one"]);
+    laptop.write("web/Dockerfile", "FROM box:1\nRUN false\n");
+    has(&laptop.said("compose promote --environment staging --yes"), &["gets the code of shop-staging-web"]);
+    assert_eq!(
+        (get(laptop.host, "shop-web", "/").body.as_str(), variable(laptop, "shop-web", "API_MODE").as_str()),
+        ("two\n", "live")
+    );
+}
+
+/// The directory with the programs of Debian's PostgreSQL.
+pub(crate) fn postgres_programs() -> PathBuf {
+    std::fs::read_dir("/usr/lib/postgresql").unwrap().map(|entry| entry.unwrap().path().join("bin")).max().unwrap()
+}
+
+/// Imports Debian's PostgreSQL as an image that is started and configured as the usual one.
+fn import_postgres(host: &Cluster) {
+    let bin = postgres_programs();
+    let names = ["postgres", "initdb", "psql", "pg_dump", "pg_isready", "../lib/plpgsql.so", "../lib/dict_snowball.so"]
+        .map(|name| bin.join(name));
+    let shared = Path::new("/usr/share/postgresql").join(bin.parent().unwrap().file_name().unwrap());
+    let own = [bin.parent().unwrap(), &shared, Path::new("/usr/share/zoneinfo")].map(|path| path.to_str().unwrap());
+    let tar = host.path("postgres.tar");
+    let _ = testbed::shell::sh(
+        "tar",
+        &[
+            &[
+                "--dereference",
+                "--hard-dereference",
+                "--exclude=bitcode",
+                "--exclude=localtime",
+                "-cf",
+                tar.to_str().unwrap(),
+            ],
+            &own[..],
+        ]
+        .concat(),
+    )
+    .ok();
+    let start = format!(
+        "#!/bin/sh\nexport PATH={}:$PATH\n[ -d /data/db ] || initdb -A trust -U $POSTGRES_USER /data/db\nexec postgres -D /data/db -h 0.0.0.0 -k /tmp",
+        bin.display()
+    );
+    let files = [images::file("bin/start", start), images::directory("data").owner(1000, 1000)];
+    let layers = [images::busybox(), images::programs(&names.each_ref().map(PathBuf::as_path)), files.into()];
+    let mut tars = Vec::from_iter(layers.iter().map(|layer| images::tar(layer)));
+    tars.push(std::fs::read(tar).unwrap());
+    images::write_layout_of_tars(&host.path("postgres"), &tars, &json!({ "Cmd": ["start"], "User": "app" }));
+    let _ = host.slipway(&["image", "import", host.path("postgres").to_str().unwrap(), "--name", "postgres:18"]).ok();
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_managed_postgres_gets_the_data_of_the_service_that_it_replaces() {
+    let host = &single_host();
+    host.load_layers(&["postgresql-18"]);
+    import_postgres(host);
+    let laptop = &Laptop::new(host, "notes", "app-admin");
+    let file = "services:\n  db: {image: 'postgres:18', environment: {POSTGRES_USER: ann, POSTGRES_PASSWORD: old, POSTGRES_DB: postgres}, \
+        expose: [5432], volumes: ['data:/data']}\nvolumes: {data: {}}";
+    laptop.write("compose.yaml", file);
+    laptop.said("compose up");
+    let sql =
+        |text: &str| laptop.inside("notes-db", &format!("psql -h 127.0.0.1 -U ann postgres -Atc \"{text}\"")).ok();
+    sql(
+        "create table notes as select n, md5(n::text) from generate_series(1, 5000) n; create language unusable handler plpgsql_call_handler",
+    );
+    has(&laptop.sh("slipway compose up --managed db --yes").failed(), &["--managed was undone"]);
+    let sum = "select md5(string_agg(md5, null order by n)) from notes";
+    let before = sql(&format!("drop language unusable; {sum}"));
+    has(&laptop.said("compose up --managed db --yes"), &["gets a copy"]);
+    assert_eq!(
+        laptop.sh(&format!("slipway pg psql --app notes-db -- -Atc '{sum}'")).ok().trim(),
+        before.lines().last().unwrap()
+    );
+    laptop.said("compose up --dry-run --exit-code");
+}
+
+#[test]
+fn cluster_ready_made_app_is_pinned_and_closed_to_strangers() {
+    let host = &single_host();
+    let registry = images::Registry::start(host);
+    images::write_layout(
+        &host.path("notes"),
+        &[images::busybox()],
+        &json!({ "Cmd": ["httpd", "-f", "-p", "3000", "-h", "/www"] }),
+    );
+    registry.push(host, &host.path("notes"), "example/notes:latest");
+    let _ = host.slipway(&["registry", "mirror", &format!("http://localhost:{}", registry.port)]).ok();
+    let laptop = &Laptop::new(host, "notes", "app-admin");
+    laptop.write("template", "services: {web: {image: example/notes, environment: [SERVICE_URL_WEB_3000, KEY=$SERVICE_PASSWORD_KEY], volumes: ['data:/data']}}");
+    let _ = laptop
+        .sh(r#"printf '{"notes": {"slogan": "Keeps notes", "compose": "%s"}}' "$(base64 -w0 template)" > all.json"#)
+        .ok();
+    has(&laptop.said("compose new --catalog all.json --search keeps"), &["notes", "not tested here"]);
+    has(&laptop.sh("slipway compose new --catalog all.json#sha256=00").failed(), &["is pinned to"]);
+    let written: Value =
+        serde_json::from_str(&laptop.sh("slipway compose new notes --catalog all.json --json").ok()).unwrap();
+    has(&laptop.sh("cat compose.yaml").ok(), &["example/notes@sha256:"]);
+    has(&laptop.sh("slipway compose new notes --catalog all.json").failed(), &["exists already"]);
+    // The app never has a route without the password.
+    let _ = host.slipway(&["image", "import", host.path("notes").to_str().unwrap(), "--name", "example/notes"]).ok();
+    laptop.said("compose up");
+    let events =
+        host.controller().call_query(&api::controller::EVENT_LIST, &[], &[("object_types", "route")], &()).unwrap();
+    let routes = Vec::from_iter(events.iter().filter(|event| event.data["domain"] == "notes-web.slipway.localhost"));
+    assert!(
+        !routes.is_empty() && routes.iter().all(|event| event.data["policy"]["password_sha256"].is_string()),
+        "{routes:?}"
+    );
+    assert_eq!(get(host, "notes-web", "/").status, 401);
+    let login = format!(
+        "curl -sf --noproxy '*' -u a:{} notes-web.slipway.localhost:{}",
+        written["password"],
+        testbed::cluster::HTTP_PORT
+    );
+    assert_eq!(laptop.sh(&login).ok(), "hello\n");
+    assert_eq!(variable(laptop, "notes-web", "KEY").len(), 32);
+}
