@@ -11,7 +11,6 @@ use compose::client::{Deployment, Flags, Request, describe};
 use compose::{Project, Source as _};
 use types::app::Map;
 use types::compose::{ComposeStatus, ENVIRONMENT, META_ENVIRONMENT, META_PROJECT, home_of};
-use types::preview::PreviewPhase;
 use types::stack::BUILDER;
 use types::{ApiError, Fault};
 
@@ -65,7 +64,6 @@ impl Pipeline<'_> {
         let name = home_of(app).map_or(app.name.as_str(), String::as_str);
         output.step(&format!("Build {:.8} of {:.7}, as the Compose project {name}", build.id, build.commit));
         self.enter("Reading the project");
-        self.await_data()?;
         if !self.revision.submodules.is_empty() {
             output.warn("the services of a project do not get the files of submodules");
         }
@@ -118,7 +116,12 @@ impl Pipeline<'_> {
             Ok::<_, ApiError>((supplier.context_of(&service.app)?, &settings.seed))
         });
         let seeded = seeded.map(|found| found.map(|(own, line)| (own.app, own.user_controller, line)));
-        supplier.seen.take().iter().for_each(|env| self.secrets.add("", env));
+        let urls =
+            Vec::from_iter(outcome.iter().flatten().flat_map(|status| &status.addresses).map(|address| &address.url));
+        for mut env in supplier.seen.take() {
+            env.retain(|_, value| !urls.contains(&&*value));
+            self.secrets.add("", &env);
+        }
         let services = outcome?;
         build.status = BuildStatus::Deployed;
         build.version = context.release()?.map(|release| release.version);
@@ -193,16 +196,6 @@ impl Pipeline<'_> {
         let build = self.options.iter().any(|option| *option != BuildOption::Rebuild);
         let request = Request::new(files, &project, &Flags { build, pull: false }).map_err(in_app)?;
         Ok((project, request))
-    }
-
-    /// Waits for the data of a preview that has just been reset.
-    pub(crate) fn await_data(&self) -> Result<(), ApiError> {
-        let is_preparing =
-            self.context.app.preview.as_ref().is_some_and(|preview| preview.phase != PreviewPhase::Ready);
-        is_preparing
-            .then(|| crate::previews::await_data(self.context, self.context.app.clone(), self.output))
-            .transpose()
-            .map(drop)
     }
 }
 

@@ -190,7 +190,6 @@ impl Pipeline<'_> {
 
     fn deploy(&mut self, build: &mut Build, changes: &Changes) -> Result<Release, ApiError> {
         let Pipeline { context, output, .. } = *self;
-        self.await_data()?;
         let from = changes.from.as_deref().map(|id| self.release_of_app(id)).transpose()?;
         let variables = self.references()?.into_iter().chain(changes.variables.clone()).collect();
         let base = &Base::new(self.current.as_ref(), from, &variables);

@@ -52,7 +52,14 @@ impl Pipeline<'_> {
         let mut new = spec.next(app.service_prefix(), (None, None), build, None)?;
         new.meta.extend(meta.get_key_value(META_BUILD).map(|(key, digest)| (key.clone(), digest.clone())));
         new.meta.extend(defaults.into_iter().map(|(name, value)| (format!("{META_DEFAULT}{name}"), value)));
-        let new = NewRelease { id: build.id.clone(), app_id: app.id.to_string(), expects: None, deploy: false, ..new };
+        let new = NewRelease {
+            id: build.id.clone(),
+            app_id: app.id.to_string(),
+            expects: None,
+            deploy: false,
+            description: "code of a build, without settings".to_owned(),
+            ..new
+        };
         let release = controller.call(&endpoints::RELEASE_CREATE, &[], &new)?;
         build.status = BuildStatus::Deployed;
         Ok((product.artifacts.into_iter().next(), Some(release.id)))

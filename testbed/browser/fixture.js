@@ -17,6 +17,22 @@ run(async (browser) => {
   const file = `services:\n  web:\n    image: ${image}\n    ports: [8080]\n    volumes: [files:/files]\nvolumes:\n  files:\n`;
   await act(page, "/new/compose", { name: "shop", file });
   assert.match((await post(page, "/new/compose", { name: "shop", file })).error, /exists already/);
+  const compose = Buffer.from(`services: {web: {image: "${image}", environment: [SERVICE_URL_WEB_8080, KEY=$SERVICE_HEX_KEY]}}`).toString("base64");
+  writeFileSync(process.env.CATALOG_FILE, JSON.stringify({ notes: { slogan: MARKUP, documentation: "https://example.test/", compose } }));
+  slipway(`registry catalog ${process.env.CATALOG_URL}`);
+  await page.goto("/new/catalog?words=notes");
+  await page.getByRole("button", { name: "Use" }).click();
+  await page.getByRole("button", { name: "Show its file" }).click();
+  assert.match(await page.locator("[name=file]").inputValue(), /web:1@sha256:/);
+  await page.getByRole("button", { name: "Create and deploy" }).click();
+  await page.waitForURL("/apps/notes-web/project");
+  await page.locator("#service-web").getByText("Running").waitFor();
+  await act(page, "/new/repository", { name: "linked", url: process.env.GIT_URL });
+  await until("the first deployment of the repository", () => json("repo --app linked").state.branch.status === "deployed");
+  await act(page, "/apps/linked/processes/web", { memory: "100M", check: "/", port: "8080", command: "exec httpd -f -p $PORT -h /www" });
+  await settled("linked");
+  assert.match(slipway("process list ports --app linked") + slipway("process list --app linked"), /http:\/[^]*exec httpd/);
+  slipway("delete linked --yes");
   const refused = await post(page, "/new/compose", { name: "local", file: "services:\n  web:\n    build: .\n" });
   assert.match(refused.error, /needs files from the project/);
   // 630 KB, which take far more memory once parsed.

@@ -57,6 +57,7 @@ run(async (browser) => {
 
   console.log("create an app, and watch its build");
   await follow("New app");
+  await follow("Git URL");
   await type("name", "blog", page);
   await type("url", process.env.GIT_URL, page);
   await page.keyboard.press("Enter");
@@ -89,7 +90,7 @@ run(async (browser) => {
   assert(!(await page.innerText("#log")).includes("started"), "the filter passes other lines");
 
   console.log("roll back");
-  await tab("Releases");
+  await tab("History");
   await open("Roll back", page.locator("#release-v1"));
   await press("Roll back", dialog);
   await page.waitForURL(/\/deployments$/);
@@ -137,6 +138,7 @@ run(async (browser) => {
   await runTask();
   await goToApps();
   await condition.getByText("task report of blog failed").waitFor();
+  assert.equal(await condition.locator("[data-fix]").getAttribute("href"), "/apps/blog/tasks");
   await page.keyboard.press("/");
   await page.keyboard.type("blo");
   await page.keyboard.press("ArrowDown");

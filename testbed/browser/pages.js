@@ -19,6 +19,8 @@ const MORE = [
   "/apps/blog/logs?requests=1",
   "/apps/blog/logs?type=gone",
   "/new?from=compose",
+  "/apps/shop-web/project",
+  "/apps/notes",
   "/?system=1",
   `/?search=${encodeURIComponent(MARKUP)}`,
   `/apps/blog/logs?grep=${encodeURIComponent(`(${MARKUP}`)}`,
@@ -37,6 +39,7 @@ const SHOWN = [
   ["/apps/blog/tasks", "<img src=x id=injected"],
   ["/apps/customer-invoice-exports-eu-west-staging", MARKUP],
   ["/apps/waiting/jobs/web", "without the required tags"],
+  ["/new/catalog", MARKUP],
   ["/access", MARKUP],
   ["/sessions", "<img src=x"],
 ];
@@ -63,6 +66,8 @@ async function inspect(page, name, part) {
       return element.scrollWidth - element.clientWidth;
     }, part);
     if (excess > 0) faults.push(`${name} scrolls sideways by ${excess} px at ${size.width} px`);
+    const hidden = await page.locator("nav a:visible").evaluateAll((links) => links.filter((link) => link.getBoundingClientRect().right > innerWidth).length);
+    if (hidden) faults.push(`${name} has ${hidden} tabs off the screen at ${size.width} px`);
     await screenshot(page, `${colorScheme}${name}`, !part);
   }
   if (await page.locator("#injected").count()) faults.push(`${name} has a user's markup`);

@@ -7,7 +7,7 @@ const ROLES = ["app-read", "app-deploy", "app-admin", "cluster-admin"];
 const [READ, DEPLOY, ADMIN, CLUSTER] = ROLES.keys();
 
 /** The pages that need more than app-read. The tokens below cluster-admin are for one app, so they cannot create another. */
-const PAGES = { "/new": CLUSTER, "/apps/:app/run": DEPLOY, "/hosts": CLUSTER, "/hosts/:host": CLUSTER, "/backups": CLUSTER, "/alerts": ADMIN, "/access": ADMIN, "/audit": ADMIN };
+const PAGES = { "/new": CLUSTER, "/new/catalog": CLUSTER, "/apps/:app/run": DEPLOY, "/hosts": CLUSTER, "/hosts/:host": CLUSTER, "/backups": CLUSTER, "/alerts": ADMIN, "/access": ADMIN, "/audit": ADMIN };
 
 const BLOG = "/apps/blog";
 const first = (list) => json(list)[0];
@@ -29,9 +29,12 @@ function actions(root, database) {
   return [
     ["/new/empty", CLUSTER, { name: "empty" }],
     ["/new/git", CLUSTER, { name: "blog", url }, /is taken/],
+    ["/new/repository", CLUSTER, { name: "blog", url }, /is taken/],
+    ["/new/template", CLUSTER, { name: "mine", template: "notes" }],
     ["/new/image", CLUSTER, { name: "blog", image }, /is taken/],
     ["/new/compose", CLUSTER, { name: "composed", file: `services: {web: {image: "${image}"}}` }],
     [`${BLOG}/scale/web`, DEPLOY, { count: "1" }],
+    [`${BLOG}/processes/web`, DEPLOY, { memory: "200M" }],
     [`${BLOG}/restart`, DEPLOY],
     () => [`${BLOG}/deployments/${first("deployments --app blog").id}/pause`, DEPLOY, {}, /complete|ended|not running/],
     () => [`${BLOG}/jobs/${json("ps --app blog").find((job) => job.type === "web").uuid.slice(0, 8)}/stop`, DEPLOY],
@@ -74,6 +77,7 @@ function actions(root, database) {
     [`${BLOG}/previews/off`, ADMIN, { confirm: "blog" }],
     [`${BLOG}/repository/connect`, ADMIN, { url, branch: "missing" }],
     [`${BLOG}/repository/secret`, ADMIN],
+    [`${BLOG}/repository/webhook`, ADMIN, {}, /needs its kind and a token/],
     [`${BLOG}/repository/sync`, DEPLOY],
     [`${BLOG}/repository/pause`, DEPLOY],
     [`${BLOG}/repository/resume`, DEPLOY],
@@ -200,7 +204,7 @@ run(async (browser) => {
 
     const { error } = await post(owners[need], path, fields);
     assert(!error || allowedError?.test(error), `${path} as ${ROLES[need]}: ${error}`);
-    if (!error && !/\/(preview|secret)$/.test(path)) assert(changes([owners[need]]) > before[1], `${path} is not in the audit log`);
+    if (!error && !/\/(preview|secret|template)$/.test(path)) assert(changes([owners[need]]) > before[1], `${path} is not in the audit log`);
     for (const page of owners.slice(need + 1)) {
       // The work is done, so it may conflict or find no object.
       const { status, error } = await post(page, path, fields);

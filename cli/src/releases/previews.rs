@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use rpc::Client;
 use stdx::IntoTree as _;
 use types::app::App;
+use types::preview::PreviewPhase;
 use types::preview::PreviewSettings;
 use types::{Fault, units};
 
@@ -103,7 +104,7 @@ fn reference(text: &str) -> Result<(String, String), &'static str> {
     pair.map(|(name, app)| (name.to_owned(), app.to_owned())).ok_or("use NAME=APP")
 }
 
-/// The controller replaces the preview. The build then waits for its data.
+/// The controller replaces the preview, which nobody may deploy until its data is prepared.
 fn reset(context: &Context, controller: &Client, parent: &App, one: &PreviewSummary) -> Result<()> {
     let commit = one.commit.clone().ok_or_else(|| {
         let error = Fault::NothingToRun.error(format!("the preview {} has not been deployed", one.name));
@@ -118,6 +119,20 @@ fn reset(context: &Context, controller: &Client, parent: &App, one: &PreviewSumm
         "deleted the data of {0}; if this is interrupted, `slipway rebuild --commit {commit:.12} --app {0}` deploys it",
         app.name
     ));
+    while let Some(preview) = controller.call(&endpoints::APP, &[app.id.as_str()], &())?.preview {
+        match preview.phase {
+            PreviewPhase::Preparing => os::clock::pause(std::time::Duration::from_millis(200)),
+            PreviewPhase::Ready => break,
+            PreviewPhase::Failed => {
+                let error = Fault::DeployFailed.error(format!(
+                    "the preview {} has no data: {}",
+                    app.name,
+                    preview.notes.join("; ")
+                ));
+                return Err(error.hint("correct the cause, and push its branch again").into());
+            }
+        }
+    }
     super::builds::start_for(
         context,
         controller,

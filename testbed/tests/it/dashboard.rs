@@ -58,6 +58,8 @@ fn browse(cluster: &Cluster, sources: &Sources, script: &str) {
     let mut node = browser::script(cluster, script);
     node.env("GIT_URL", format!("git://{address}/blog"))
         .env("GATE_FILE", sources.machine.path("home/gate"))
+        .env("CATALOG_FILE", sources.machine.path("home/catalog.json"))
+        .env("CATALOG_URL", format!("http://{address}:8000/catalog.json"))
         .env("IMAGE", format!("{address}:5000/web:1"))
         .env("GITEA_URL", gitea::URL)
         .env("GITEA_PASSWORD", gitea::PASSWORD);

@@ -182,9 +182,10 @@ fn isolation(shop: &Shop<'_>, preview: &str) {
         )
     };
     let targets = [resolved("DATABASE_URL"), resolved("REDIS_URL"), format!("{} 8080", of_production("hostname -i"))];
-    let connections = targets.map(|target| format!("nc -z -w 2 {target}"));
-    for attempt in
-        connections.into_iter().chain([format!("PGCONNECT_TIMEOUT=2 psql {} -l", of_production("echo $DATABASE_URL"))])
+    let connections = targets.map(|target| format!("nc -w 2 {target} -e true"));
+    for attempt in connections
+        .into_iter()
+        .chain([format!("PGCONNECT_TIMEOUT=2 psql {} -c \"select 1\"", of_production("echo $DATABASE_URL"))])
     {
         let _ = laptop.inside("shop-worker", &attempt).ok();
         assert_ne!(laptop.inside(&worker, &attempt).code, 0, "{attempt}");

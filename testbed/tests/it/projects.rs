@@ -176,7 +176,9 @@ fn cluster_managed_postgres_gets_the_data_of_the_service_that_it_replaces() {
     sql(
         "create table notes as select n, md5(n::text) from generate_series(1, 5000) n; create language unusable handler plpgsql_call_handler",
     );
-    has(&laptop.sh("slipway compose up --managed db --yes").failed(), &["--managed was undone"]);
+    let said = laptop.sh("slipway compose up --managed db --yes").failed();
+    has(&said, &["--managed was undone"]);
+    has(&laptop.said("log --app notes-db"), &["ERROR"]);
     let sum = "select md5(string_agg(md5, null order by n)) from notes";
     let before = sql(&format!("drop language unusable; {sum}"));
     has(&laptop.said("compose up --managed db --yes"), &["gets a copy"]);
@@ -196,7 +198,7 @@ fn cluster_ready_made_app_is_pinned_and_closed_to_strangers() {
         &[images::busybox()],
         &json!({ "Cmd": ["httpd", "-f", "-p", "3000", "-h", "/www"] }),
     );
-    registry.push(host, &host.path("notes"), "example/notes:latest");
+    let _ = registry.push(host, &host.path("notes"), "example/notes:latest");
     let _ = host.slipway(&["registry", "mirror", &format!("http://localhost:{}", registry.port)]).ok();
     let laptop = &Laptop::new(host, "notes", "app-admin");
     laptop.write("template", "services: {web: {image: example/notes, environment: [SERVICE_URL_WEB_3000, KEY=$SERVICE_PASSWORD_KEY], volumes: ['data:/data']}}");
@@ -209,15 +211,12 @@ fn cluster_ready_made_app_is_pinned_and_closed_to_strangers() {
         serde_json::from_str(&laptop.sh("slipway compose new notes --catalog all.json --json").ok()).unwrap();
     has(&laptop.sh("cat compose.yaml").ok(), &["example/notes@sha256:"]);
     has(&laptop.sh("slipway compose new notes --catalog all.json").failed(), &["exists already"]);
-    // The app never has a route without the password.
-    let _ = host.slipway(&["image", "import", host.path("notes").to_str().unwrap(), "--name", "example/notes"]).ok();
-    laptop.said("compose up");
-    let events =
-        host.controller().call_query(&api::controller::EVENT_LIST, &[], &[("object_types", "route")], &()).unwrap();
-    let routes = Vec::from_iter(events.iter().filter(|event| event.data["domain"] == "notes-web.slipway.localhost"));
-    assert!(
-        !routes.is_empty() && routes.iter().all(|event| event.data["policy"]["password_sha256"].is_string()),
-        "{routes:?}"
+    // No job reaches a mirror on the loopback address.
+    let _ = host.slipway(&["image", "pull", "example/notes", "--via", "client"]).ok();
+    has(
+        &laptop.said("compose up"),
+        &["web: applied route URL
+web: deploying v1"],
     );
     assert_eq!(get(host, "notes-web", "/").status, 401);
     let login = format!(

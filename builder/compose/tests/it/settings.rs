@@ -27,7 +27,10 @@ const RENAMED: [(&str, &str); 14] = [
     ("NewApp.name", "ServiceSettings.app"),
     ("NewRelease.artifacts", "image"),
     ("NewRelease.env", "environment"),
-    ("NewScale.new_processes NewFormation.processes ProcessSpec.initial_count", "ProcessSettings.count"),
+    (
+        "NewRelease.scale NewScale.new_processes NewFormation.processes ProcessSpec.initial_count",
+        "ProcessSettings.count",
+    ),
     ("NewScale.wake", "ProcessSettings.idle_s"),
     ("NewScale.new_tags", "ProcessSettings.tags"),
     ("ProcessSpec.overrides", "ProcessSettings.command"),
@@ -37,7 +40,7 @@ const RENAMED: [(&str, &str); 14] = [
     ("NewRoute.service", "RouteSettings.process"),
     ("NewTask.args", "TaskSettings.command"),
     ("NewResourceOperation.provider NewResourceOperation.config", "ServiceSettings.datastores"),
-    ("PUT/links", "ServiceSettings.links"),
+    ("put/links", "ServiceSettings.links"),
 ];
 
 /// Fields and whole requests, with the reason why the file lacks them.
@@ -62,7 +65,7 @@ const EXCLUDED: [(&str, &str); 10] = [
     ),
     (
         "it identifies or steers one request, and is not stored as a setting",
-        "NewRelease.id NewRelease.app_id NewRelease.description NewRelease.expects NewRelease.deploy NewRelease.created_at NewRelease.how \
+        "NewRelease.id NewRelease.app_id NewRelease.description NewRelease.expects NewRelease.deploy NewRelease.created_at NewRelease.when_busy \
          NewRoute.created_at NewScale.when_busy NewTask.now NewResourceOperation.id NewResourceOperation.action NewResourceOperation.resource",
     ),
     (

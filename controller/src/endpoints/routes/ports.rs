@@ -24,7 +24,9 @@ pub(super) fn choose(controller: &Controller, call: &Call, app: &App, asked: u16
     // The admins of an app are those of its previews too.
     let owner = app.preview.as_ref().map_or(&app.id, |preview| &preview.parent);
     let previews = crate::records::previews::of_app(&controller.store, owner)?.into_iter().map(|(preview, _)| preview);
-    let family = previews.chain([controller.app(owner.as_str())?.value]).map(|app| parent_of(&app)).into_set();
+    // A project's plan checks the route of an app that does not exist yet.
+    let parent = if *owner == app.id { app.clone() } else { controller.app(owner.as_str())?.value };
+    let family = previews.chain([parent]).map(|app| parent_of(&app)).into_set();
     if routes.iter().filter(|route| family.contains(&route.parent_ref)).count() >= TCP_ROUTES_MAX {
         need_cluster_admin(call.by(), &format!("giving an app more than {TCP_ROUTES_MAX} TCP routes"))?;
     }

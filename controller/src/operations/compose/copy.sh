@@ -2,8 +2,14 @@
 # Starts a database server, and copies its database to a managed resource.
 # Arguments: the engine, the variable with the resource's URL, and the server's command line.
 set -eu
+
+# The value of a variable. An image may lack printenv.
+variable() {
+    eval "printf %s \"\${$1-}\""
+}
+
 engine=$1
-url=$(printenv "$2")
+url=$(variable "$2")
 shift 2
 
 rest=${url#*://}
@@ -20,7 +26,8 @@ to_name=${to_name%%\?*}
 # The first of these variables that is set, or whose file is.
 setting() {
     for name; do
-        value=$(printenv "$name" || cat "$(printenv "${name}_FILE")" 2>/dev/null) || continue
+        value=$(variable "$name")
+        [ -n "$value" ] || value=$(cat "$(variable "${name}_FILE")" 2>/dev/null) || continue
         [ -z "$value" ] || { printf %s "$value"; return; }
     done
 }

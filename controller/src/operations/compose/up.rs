@@ -199,7 +199,9 @@ impl Run<'_, '_> {
         let running =
             cluster.members.get(service).filter(|member| member.process().is_some() && member.database().is_none());
         let is_replaced = running
-            .filter(|_| plan.change.managed && self.progress.0.failure.is_none())
+            .filter(|_| {
+                plan.change.managed && self.progress.0.failure.is_none() && !self.up.replaced.contains_key(service)
+            })
             .is_some_and(|member| self.up.replaced.insert(service.clone(), member.counts.clone()).is_none());
         let hands_over = plan.steps.iter().any(|(phase, own)| *phase == Phase::Handover && own == step);
         is_replaced | (hands_over && !std::mem::replace(&mut self.up.has_handed_over, true))
