@@ -2,21 +2,18 @@
 //!
 //! Scaling and tasks use the user's permissions. A failure is a warning, and does not undo the deployment.
 
-use api::controller::{self as endpoints, NewJob, NewScale};
+use api::controller::{self as endpoints, Declared, NewJob};
+use appspec::declared;
 use appspec::manifest::Environment;
 use types::ApiError;
 use types::app::{Map, Release};
-use types::manifest::{Cron, META_IMPORTED, Manifest, Script};
+use types::manifest::{META_IMPORTED, Manifest, Script};
 
 use crate::context::Context;
 use crate::core::release::Product;
 use crate::core::{image_settings, manifest};
 use crate::job::AttachedJob;
 use crate::pipeline::Pipeline;
-
-/// The name prefixes of tasks from `app.json` and from an import.
-const DECLARED: &str = "app-json-";
-const IMPORTED: &str = "imported-";
 
 impl Pipeline<'_> {
     /// The manifest for this app; `None` if it is invalid.
@@ -51,25 +48,8 @@ impl Pipeline<'_> {
     ) -> Option<String> {
         let is_image = product.image.is_some();
         let Pipeline { context, output, .. } = *self;
-        let report = |step: &str, outcome: Result<(), ApiError>| {
-            outcome.unwrap_or_else(|error| output.warn(&format!("{step}: {}", error.told())));
-        };
-        if self.is_first() {
-            let imported =
-                context.app.meta.get(META_IMPORTED).and_then(|text| appspec::manifest::parse(text.as_bytes()).ok());
-            let mut imported = imported.unwrap_or_default();
-            report("the job counts were not set", self.scale(manifest.into_iter().chain([&imported]), release));
-            imported.cron.retain(|entry| manifest.is_none_or(|manifest| !manifest::declares(manifest, entry)));
-            report("the imported tasks were not created", self.schedule(IMPORTED, &imported.cron, release));
-        }
-        let Manifest { cron, scripts, .. } = manifest?;
-        let preview = context.app.preview.as_ref().map(|preview| &preview.settings);
-        let has_cron = preview.is_none_or(|settings| settings.cron);
-        if !has_cron && !cron.is_empty() {
-            output.detail("the cron entries of app.json do not run in a preview without `slipway previews on --cron`");
-        }
-        let cron = if has_cron { cron.as_slice() } else { &[] };
-        report("the cron entries of app.json were not applied", self.schedule(DECLARED, cron, release));
+        self.declare(manifest, release);
+        let (scripts, preview) = (&manifest?.scripts, context.app.preview.as_ref().map(|preview| &preview.settings));
         if is_image && scripts.dokku.predeploy.is_some() {
             output.warn("the predeploy script of app.json was not run: use a RUN instruction or a release command");
         }
@@ -109,35 +89,48 @@ impl Pipeline<'_> {
         })
     }
 
-    fn scale<'m>(&self, manifests: impl Iterator<Item = &'m Manifest>, release: &Release) -> Result<(), ApiError> {
-        let Context { user_controller, app, .. } = self.context;
-        let new = NewScale { new_processes: manifest::formation(manifests, &release.processes), ..NewScale::default() };
-        if !new.new_processes.is_empty() {
-            user_controller.call(&endpoints::SCALE, &[app.id.as_str(), release.id.as_str()], &new)?;
-            new.new_processes.iter().for_each(|(kind, count)| self.output.detail(&format!("scaled to {kind}={count}")));
+    /// Has the controller plan and apply the tasks, and with the first deployment the job counts. Those of an import take precedence.
+    fn declare(&self, manifest: Option<&Manifest>, release: &Release) {
+        let Pipeline { context: Context { user_controller, app, .. }, output, .. } = *self;
+        let command_of = |kind: &str| {
+            release.processes.iter().find(|(own, _)| own.as_str() == kind).map(|(_, spec)| spec.args.clone())
+        };
+        let mut new = Declared::default();
+        if self.is_first() {
+            let imported = app.meta.get(META_IMPORTED).and_then(|text| appspec::manifest::parse(text.as_bytes()).ok());
+            let mut imported = imported.unwrap_or_default();
+            for one in [&imported].into_iter().chain(manifest) {
+                declared::add_counts(&mut new.settings, one, &|kind| command_of(kind).is_some());
+            }
+            imported.cron.retain(|entry| manifest.is_none_or(|manifest| !manifest::declares(manifest, entry)));
+            declared::add_tasks(&mut new.settings, (&imported, declared::OF_IMPORT), &command_of);
         }
-        Ok(())
-    }
-
-    /// Replaces the tasks whose names start with `prefix`.
-    fn schedule(&self, prefix: &str, cron: &[Cron], release: &Release) -> Result<(), ApiError> {
-        let Context { user_controller, app, .. } = self.context;
-        for task in user_controller.call(&endpoints::TASKS, &[app.id.as_str()], &())? {
-            if manifest::is_obsolete(task.name.as_str(), prefix, cron.len()) {
-                user_controller.call(&endpoints::TASK_DELETE, &[app.id.as_str(), task.name.as_str()], &())?;
+        if let Some(manifest) = manifest {
+            new.prefixes.push(declared::OF_MANIFEST.to_owned());
+            if app.preview.as_ref().is_none_or(|preview| preview.settings.cron) {
+                declared::add_tasks(&mut new.settings, (manifest, declared::OF_MANIFEST), &command_of);
+            } else if !manifest.cron.is_empty() {
+                output.detail(
+                    "the cron entries of app.json do not run in a preview without `slipway previews on --cron`",
+                );
             }
         }
-        for (number, entry) in (1..).zip(cron) {
-            let name = format!("{prefix}{number}");
-            let new = manifest::task(entry, &release.processes);
-            match user_controller.call(&endpoints::TASK_SET, &[app.id.as_str(), &name], &new) {
-                Ok(_) if manifest::is_manual(entry) => self
-                    .output
-                    .warn(&format!("task {name} runs only on request: {} is suspended or never due", entry.schedule)),
-                Ok(task) => self.output.detail(&format!("task {name} runs at {}", task.schedule)),
-                Err(error) => self.output.warn(&format!("task {name} was not set: {}", ApiError::from(error).told())),
+        let failures = match user_controller.call(&endpoints::DECLARED_SET, &[app.id.as_str()], &new) {
+            Ok(failures) => failures,
+            Err(error) => {
+                return output.warn(&format!("the job counts and tasks were not set: {}", ApiError::from(error).told()));
+            }
+        };
+        failures.iter().for_each(|failure| output.warn(failure));
+        let is_done = |subject: &str| failures.iter().all(|failure| !failure.starts_with(subject));
+        for (kind, process) in new.settings.processes.iter().filter(|_| is_done("the job counts")) {
+            output.detail(&format!("scaled to {kind}={}", process.count.unwrap_or(0)));
+        }
+        for (name, task) in new.settings.tasks.iter().filter(|(name, _)| is_done(&format!("task {name} "))) {
+            match task.schedule.as_str() {
+                "" => output.warn(&format!("task {name} runs only on request: its entry is suspended or never due")),
+                schedule => output.detail(&format!("task {name} runs at {}", calendar::timetable::canonical(schedule))),
             }
         }
-        Ok(())
     }
 }

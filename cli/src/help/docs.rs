@@ -18,12 +18,13 @@ pub enum Page {
 }
 
 /// Exit codes with their meanings.
-pub(crate) const EXITS: [(&str, &str); 5] = [
+pub(crate) const EXITS: [(&str, &str); 6] = [
     ("0", "success"),
     ("1", "failure, or `doctor` found a problem"),
     ("2", "usage error"),
     ("3", "the object does not exist"),
     ("4", "the platform is unreachable or not ready"),
+    ("5", "the plan of `compose up --dry-run --exit-code` has changes"),
 ];
 
 const HEAD: &str = "\

@@ -18,6 +18,7 @@
 //! | Settle | Set tasks, autoscaling, standbys and the routes of paths, and record the result |
 
 mod datastores;
+mod declared;
 mod drift;
 mod export;
 mod items;
@@ -38,6 +39,7 @@ mod variables;
 mod volume_names;
 mod volumes;
 
+pub use declared::plan_declared;
 pub use export::export;
 pub use items::Item;
 pub use managed::NewDatabase;

@@ -102,6 +102,7 @@ fn with_alerts(service: Service<Controller>) -> Service<Controller> {
 fn with_compose(service: Service<Controller>) -> Service<Controller> {
     service
         .on(&endpoints::COMPOSE, |c, call, ()| compose::list(c, call))
+        .on(&endpoints::DECLARED_SET, crate::operations::compose::declared::apply)
         .on(&endpoints::COMPOSE_EXPORT, |c, call, ()| compose::export(c, call))
         .on(&endpoints::COMPOSE_PLAN, |c, call, body| compose::plan(c, call, &body))
         .lines(&endpoints::COMPOSE_UP, |c, call, body, out| compose::up(c, call, &body, out))

@@ -5,6 +5,7 @@
 
 pub(crate) mod accounts;
 mod copy;
+pub(crate) mod declared;
 mod down;
 pub(crate) mod execute;
 mod homes;

@@ -76,7 +76,7 @@ pub use images::{
     AppImages, KnownRegistry, NewPull, PULL_JOB_ARGS, PullEvent, PullPolicy, Registries, RegistryAccess, RegistryLogin,
     RegistryMirror, RegistryRecord, RegistrySettings,
 };
-pub use imports::{ImportPart, ImportRecord, ImportRun, ImportState, ImportWarning, Imported, NewImport};
+pub use imports::{Declared, ImportPart, ImportRecord, ImportRun, ImportState, ImportWarning, Imported, NewImport};
 pub use previews::{
     CommitRange, CommitSummary, NewPreview, NewPromotion, PreviewBranch, PreviewSettingsChange, PreviewSummary,
     Previews, Promotion,
@@ -146,6 +146,8 @@ endpoints! {
     /// Describe the apps of a project as its file would, with the values of their variables. The query `apps` names further apps,
     /// separated by commas.
     COMPOSE_EXPORT: get "/compose/:project/export" ["apps"], Needs::Some(Role::AppDeploy), () => ComposeExport;
+    /// Apply the tasks and job counts that `app.json` or an import declares for an app. Returns the parts that failed.
+    DECLARED_SET: put "/apps/:app/declared", Needs::App(Role::AppDeploy), Declared => Vec<String>;
     /// Validate a Compose project and list its differences from the cluster. Nothing is changed.
     COMPOSE_PLAN: post "/compose/:project/plan", Needs::Some(Role::AppDeploy), ComposeProject => ComposePlan;
     /// Apply the differences of a Compose project, and stream the progress. It continues without the client. Changes other

@@ -5,6 +5,7 @@
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
+pub mod declared;
 pub mod manifest;
 pub mod next_release;
 pub mod settings_json;

@@ -70,7 +70,7 @@ const EXCLUDED: [(&str, &str); 10] = [
     ),
     (
         "it is an action",
-        "AppRename ReleaseChoice NewPlan NewPull WrittenJob NewJob Exec NewDeployment NewSnapshot NewBuild NewVolumeRestore NewPreview \
+        "Declared AppRename ReleaseChoice NewPlan NewPull WrittenJob NewJob Exec NewDeployment NewSnapshot NewBuild NewVolumeRestore NewPreview \
          NewPromotion",
     ),
 ];

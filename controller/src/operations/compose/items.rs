@@ -91,15 +91,9 @@ fn datastore(controller: &Controller, wanted: &types::datastore::Datastore) -> R
     })
 }
 
-fn of_member(controller: &Controller, member: &Member, inside: &BTreeSet<types::AppId>) -> Result<Vec<Item>, ApiError> {
-    let (store, app) = (&controller.store, &member.app);
-    let mut items = Vec::from_iter(Item::of_app(app));
-    let domain = own_domain(controller, app)?;
-    // The routes of `ports` are addresses.
-    let is_address = |route: &Route| route.policy.target_port.is_some_and(|port| Address::has_tcp(app, port));
-    let own = routes::of_app(store, app)?.into_iter().filter(|route| !is_address(route));
-    items.extend(own.map(|route| Item::of_route(app, &domain, route)));
-    for task in records::jobs::tasks::rows(store, app)?.into_iter().map(|row| row.value) {
+pub(super) fn tasks_of(controller: &Controller, app: &App) -> Result<Vec<Item>, ApiError> {
+    let mut items = Vec::new();
+    for task in records::jobs::tasks::rows(&controller.store, app)?.into_iter().map(|row| row.value) {
         let name = task.name.clone();
         let NewTask { args, process_type, resources, volumes, schedule, overlap, parts, parallel, retries, .. } =
             tasks::as_asked(task);
@@ -117,6 +111,18 @@ fn of_member(controller: &Controller, member: &Member, inside: &BTreeSet<types::
         };
         items.push(Item::of_task(name, task));
     }
+    Ok(items)
+}
+
+fn of_member(controller: &Controller, member: &Member, inside: &BTreeSet<types::AppId>) -> Result<Vec<Item>, ApiError> {
+    let (store, app) = (&controller.store, &member.app);
+    let mut items = Vec::from_iter(Item::of_app(app));
+    let domain = own_domain(controller, app)?;
+    // The routes of `ports` are addresses.
+    let is_address = |route: &Route| route.policy.target_port.is_some_and(|port| Address::has_tcp(app, port));
+    let own = routes::of_app(store, app)?.into_iter().filter(|route| !is_address(route));
+    items.extend(own.map(|route| Item::of_route(app, &domain, route)));
+    items.extend(tasks_of(controller, app)?);
     let of_resources = resources::linked_owners(store, &app.id)?;
     for id in member.links.iter().filter(|id| !inside.contains(*id) && !of_resources.contains(*id)) {
         items.extend(find_app_by_id(store, id)?.map(|row| Item::Link(row.value.name)));

@@ -134,7 +134,7 @@ pub(crate) fn cluster(
     Ok(cluster)
 }
 
-fn member(controller: &Controller, app: App, is_opened: bool) -> Result<Member, ApiError> {
+pub(super) fn member(controller: &Controller, app: App, is_opened: bool) -> Result<Member, ApiError> {
     let store = &controller.store;
     let id = app.id.clone();
     let release = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?.map(|row| row.value);

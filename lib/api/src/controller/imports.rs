@@ -50,6 +50,16 @@ pub struct NewImport {
     pub routes: Vec<NewRoute>,
 }
 
+/// The settings of an app's `app.json` or import, as a project's file would have them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Declared {
+    /// Only `tasks`, and the `count` of `processes`.
+    pub settings: types::compose::ServiceSettings,
+    /// The starts of the names of the tasks that are removed unless `settings` has them.
+    pub prefixes: Vec<String>,
+}
+
 /// The result of an import.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Imported {
