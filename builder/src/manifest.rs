@@ -118,7 +118,8 @@ impl Pipeline<'_> {
         let failures = match user_controller.call(&endpoints::DECLARED_SET, &[app.id.as_str()], &new) {
             Ok(failures) => failures,
             Err(error) => {
-                return output.warn(&format!("the job counts and tasks were not set: {}", ApiError::from(error).told()));
+                return output
+                    .warn(&format!("the job counts and tasks were not set: {}", ApiError::from(error).told()));
             }
         };
         failures.iter().for_each(|failure| output.warn(failure));

@@ -46,7 +46,15 @@ impl Pipeline<'_> {
             .find(|name| names.iter().any(|other| other == name))
             .map(|name| self.source.file(&format!("{directory}{name}")));
         let text = file.transpose()?.map(|bytes| String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned());
-        Ok(choice::is_project(&env, &names, text.as_deref()))
+        if !choice::is_project(&env, &names, text.as_deref()) {
+            return Ok(false);
+        }
+        // Whoever can deploy an app can take its code away, and must not get the permissions of its connection that way.
+        let (controller, id) = (&self.context.builder.controller, [app.id.as_str()]);
+        let had_code =
+            controller.call(&endpoints::APP_RELEASES, &id, &())?.iter().any(|release| !release.artifacts.is_empty());
+        Ok(!had_code
+            && controller.call(&endpoints::BUILDS, &id, &())?.iter().all(|build| build.status != BuildStatus::Deployed))
     }
 
     /// Returns the lines that end the output.
@@ -75,7 +83,7 @@ impl Pipeline<'_> {
         let (project, mut request) = self.load(files, name)?;
         request.notes.iter().for_each(|note| output.detail(&os::text::plain(&format!("note: {note}"))));
         request.project.revision = commit_meta(build, self.revision.branch.as_deref());
-        request.project.copies_data = true;
+        (request.project.copies_data, request.project.remove_orphans) = (true, true);
         for service in request.project.services.values() {
             [&service.environment, &service.secrets].into_iter().for_each(|values| self.secrets.add("", values));
         }

@@ -18,7 +18,9 @@ use image::{Reference, names};
 use rpc::client::Body;
 use rpc::{CallError, Client};
 use types::app::{App, Artifact};
-use types::compose::{ComposeAction, ComposeEvent, ComposeFilesOrder, ComposeImageOrder, ComposePlan, ComposeStatus};
+use types::compose::{
+    ComposeAction, ComposeChange, ComposeEvent, ComposeFilesOrder, ComposeImageOrder, ComposePlan, ComposeStatus,
+};
 use types::{ApiError, AppName, ArtifactId, Code, Fault, ReleaseId};
 
 pub use self::archive::Archive;
@@ -145,14 +147,17 @@ impl<S: Supplier> Deployment<'_, S> {
         Ok(plan)
     }
 
+    fn controller(&self) -> Client {
+        self.supplier.controller().clone().header(endpoints::READS_EXTENSION, "1".to_owned())
+    }
+
     /// An earlier controller refuses the names of volumes, `on-failure` and the copy of data. It gets the request without them.
     fn ask(&mut self) -> Result<ComposePlan, CallError> {
         loop {
-            let error =
-                match self.supplier.controller().call(&endpoints::COMPOSE_PLAN, &[self.name], &self.request.project) {
-                    Err(CallError::Refused(error)) if error.message.contains("unknown field `") => error,
-                    outcome => return outcome,
-                };
+            let error = match self.controller().call(&endpoints::COMPOSE_PLAN, &[self.name], &self.request.project) {
+                Err(CallError::Refused(error)) if error.message.contains("unknown field `") => error,
+                outcome => return outcome,
+            };
             let (project, message) = (&mut self.request.project, error.message.as_str());
             let unchanged = project.clone();
             project.copies_data &= !message.contains("field `copies_data`");
@@ -217,11 +222,31 @@ impl<S: Supplier> Deployment<'_, S> {
                     images::provide(self.supplier, (self.project, plan), &orders, &mut self.request)?
                 }
             }
+            self.check_removals(plan)?;
         }
     }
 
+    /// Refuses to go on if the project has changed during a build or an upload, so that more would be removed than was shown.
+    fn check_removals(&mut self, shown: &ComposePlan) -> Result<(), S::Error> {
+        if !self.request.project.remove_orphans && !self.request.project.deletes_data {
+            return Ok(());
+        }
+        let removals = |change: &ComposeChange| {
+            let removed = matches!(change.action, ComposeAction::Remove | ComposeAction::Stop).then_some(change.action);
+            (removed.is_some() || !change.deletes.is_empty())
+                .then(|| (change.app.clone(), removed, change.deletes.clone()))
+        };
+        let known = Vec::from_iter(shown.services.iter().filter_map(removals));
+        let Some((app, ..)) = self.ask()?.services.iter().filter_map(removals).find(|one| !known.contains(one)) else {
+            return Ok(());
+        };
+        let error =
+            ApiError::new(Code::PreconditionFailed, format!("the plan is stale: it would now remove more of {app}"));
+        Err(error.hint("review the new one: slipway compose up --dry-run").into())
+    }
+
     fn follow(&self, plan: &ComposePlan) -> Result<Outcome, S::Error> {
-        let (id, controller) = (os::entropy::uuid(), self.supplier.controller().clone().timeout(None));
+        let (id, controller) = (os::entropy::uuid(), self.controller().timeout(None));
         let (mut seen, mut refusals) = (0_u64, 0);
         self.supplier.await_end(plan, &id, || {
             let query = [("id", id.as_str()), ("seen", &seen.to_string())];

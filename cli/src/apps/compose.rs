@@ -336,7 +336,7 @@ fn up(context: &Context, files: &Files, flags: &Up, promotes: Option<String>) ->
     let supplier = &Terminal { context, controller: context.controller()?, project };
     let (name, review) = (project.name.as_str(), &flags.review);
     let services = supplier.controller.call(&endpoints::COMPOSE, &[name], &()).map_err(explain)?;
-    request.project.values = secrets::values(project)?;
+    request.project.values = secrets::values(project, review.dry_run)?;
     request.project.promotes.clone_from(&promotes);
     let mut deployment = Deployment { supplier, name, project, request };
     let plan = deployment.plan(&services)?;

@@ -272,7 +272,7 @@ fn show(app: &App, connection: &Connection) {
         ("Statuses", if settings.no_statuses { "off".to_owned() } else { String::new() }),
         ("Bots", if has_api { word(settings.bots.unwrap_or(BotPolicy::Trust)) } else { String::new() }),
         ("Poll", format!("every {poll}, and after each webhook")),
-        ("Set by", connection.connected_by.clone().unwrap_or_default()),
+        ("Connector", connection.connected_by.clone().unwrap_or_default()),
         ("Webhook", connection.webhook_url.clone()),
         ("Secret", connection.webhook_secret.clone().map(|secret| secret.0).unwrap_or_default()),
         ("Deploy key", connection.deploy_key.clone().unwrap_or_default()),

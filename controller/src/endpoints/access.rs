@@ -9,7 +9,7 @@ pub(crate) mod oidc;
 pub(crate) mod sessions;
 pub(crate) mod tokens;
 
-use api::controller::{AS_CONNECTOR, BY, FOR_APP, FOR_KEY, METRICS};
+use api::controller::{AS_CONNECTOR, BY, Connector, FOR_APP, FOR_KEY, METRICS};
 use api::dashboard::SessionParent;
 use api::objects::{CONNECTIONS, TOKENS, TokenRecord, USED};
 use data_encoding::BASE64;
@@ -50,8 +50,12 @@ pub(crate) fn inside(controller: &Controller, needs: Needs, call: &Call) -> Resu
                 let connector =
                     CONNECTIONS.get(&controller.store, &[app.as_str()])?.and_then(|row| row.value.connector);
                 let error = Fault::RoleTooSmall
-                    .error("a project is deployed with the permissions of whoever connected it, who is not known");
-                connector.ok_or_else(|| error.hint("connect it again: slipway repo connect URL"))?.grant
+                    .error("a project is deployed with the permissions of whoever connected it, whose credential is not known or has expired");
+                let is_valid = |one: &Connector| one.ends_ms == 0 || os::clock::wall().unix_millis() < one.ends_ms;
+                connector
+                    .filter(is_valid)
+                    .ok_or_else(|| error.hint("connect it again: slipway repo connect URL"))?
+                    .grant
             }
         };
         return admit(controller, Principal { name: "repository".to_owned(), grant, ends_ms: 0 }, needs, call);

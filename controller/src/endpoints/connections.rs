@@ -118,14 +118,38 @@ fn set(controller: &Controller, call: &Call, change: &ConnectionChange) -> Resul
         super::previews::check_ordinary(&app, "be connected to a repository")?;
         let old = CONNECTIONS.get(&controller.store, &[app.id.as_str()])?;
         let old = old.map(|row| connections::opened(controller, row.value)).transpose()?;
-        // Whoever chooses the repository chooses the file, so an earlier caller's permissions must not stay.
-        let Principal { name, grant, .. } = call.by().clone();
-        let apps = if grant.role == Role::ClusterAdmin { [].into() } else { grant.apps };
-        let connector = Some(Connector { name, grant: Grant { role: Role::AppAdmin, apps } });
+        let connector = connector(controller, call, &app, old.as_ref().filter(|_| change.url.is_none()))?;
         Ok((connections::put(controller, ConnectionRecord { connector, ..forge::configure(&app, old, change)? })?, app))
     })?;
     connections::announce(controller, &app);
     show(controller, call)
+}
+
+/// The permissions of a project's file after a change of its connection. Whoever names the repository chooses the file, and so gives
+/// it theirs. Another change, which leaves `old` in place, can only lower them.
+fn connector(
+    controller: &Controller,
+    call: &Call,
+    app: &App,
+    old: Option<&ConnectionRecord>,
+) -> Result<Option<Connector>, ApiError> {
+    let release = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
+    if types::compose::home_of(app).is_none() && release.is_some_and(|row| !row.value.artifacts.is_empty()) {
+        return Ok(None);
+    }
+    let Principal { name, grant, ends_ms } = call.by().clone();
+    let grant =
+        Grant { role: Role::AppAdmin, apps: if grant.role == Role::ClusterAdmin { [].into() } else { grant.apps } };
+    Ok(match old.map(|old| old.connector.clone()) {
+        None => Some(Connector { name, grant, ends_ms }),
+        Some(Some(old)) if !grant.includes(&old.grant) => {
+            let apps = if old.grant.apps.is_empty() { grant.apps } else { &grant.apps & &old.grant.apps };
+            // No apps would mean all.
+            let apps = apps.into_iter().chain([app.id.clone()]).collect();
+            Some(Connector { name, grant: Grant { apps, ..old.grant }, ends_ms: old.ends_ms })
+        }
+        Some(old) => old,
+    })
 }
 
 fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {

@@ -145,6 +145,7 @@ pub(crate) fn set(controller: &Controller, call: &Call, change: &PreviewSettings
                 // Everybody who can deploy the parent gets this app's data, as the scrub command leaves it.
                 let source = controller.app(name)?.value;
                 permissions::check(call.by(), Role::AppAdmin, &source, name)?;
+                permissions::check_services(controller, call.by(), Role::AppAdmin, &source)?;
                 check_ordinary(&source, "be forked for previews")?;
                 new.source = Some(source.id);
             }

@@ -155,6 +155,7 @@ fn create_from(controller: &Controller, call: &Call, new: &NewRelease, origin: O
             return if same { Ok((Change::new(), (app, row.value))) } else { Err(id_taken("release", &row.id)) };
         }
         let Draft { app, change, release, made_from } = draft_from(controller, call, new, &id, origin)?;
+        check_project_variables(controller, call, &app, new)?;
         if !new.deploy {
             return Ok((change, (app, release)));
         }
@@ -165,6 +166,30 @@ fn create_from(controller: &Controller, call: &Call, new: &NewRelease, origin: O
     log::info!(app:% = release.app_id, release:% = release.id, version = release.version; "release created");
     garbage::hurry(controller, &app.id);
     secrets::shown(controller, call, &app, release)
+}
+
+/// The variables of a project's own app reach all of its services, and some choose the files that are applied.
+fn check_project_variables(controller: &Controller, call: &Call, app: &App, new: &NewRelease) -> Result<(), ApiError> {
+    if types::compose::home_of(app).is_none() || app.preview.is_some() {
+        return Ok(());
+    }
+    let current = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
+    let old = current
+        .map(|row| secrets::open(controller, row.value))
+        .transpose()?
+        .map(|release| release.env)
+        .unwrap_or_default();
+    let is_changed = |name: &&String| {
+        new.env.get(*name).is_none_or(|value| value != types::secret::HIDDEN) && old.get(*name) != new.env.get(*name)
+    };
+    let mut changed = old.keys().chain(new.env.keys()).filter(is_changed);
+    let role = if changed.any(|name| name.starts_with("COMPOSE_") || name.starts_with("SLIPWAY_")) {
+        Role::AppAdmin
+    } else {
+        Role::AppDeploy
+    };
+    permissions::check(call.by(), role, app, app.name.as_str())?;
+    permissions::check_services(controller, call.by(), role, app)
 }
 
 /// Restore the fields that a client dropped when it sent back a release, and describe its changes. Returns the release that it read.

@@ -117,6 +117,18 @@ pub(crate) fn apps_of<T>(
     Ok(found)
 }
 
+/// If `app` is a project's own, require the role for each of its services too.
+pub(crate) fn check_services(controller: &Controller, by: &Principal, role: Role, app: &App) -> Result<(), ApiError> {
+    let Some(project) = types::compose::home_of(app).filter(|_| app.preview.is_none()) else { return Ok(()) };
+    let mut services = super::apps::of_project(&controller.store, project)?.into_iter();
+    if services.all(|service| service.preview.is_some() || by.grant.allows(role, &service)) {
+        return Ok(());
+    }
+    let text =
+        format!("this affects all services of project {project}, and {} lacks the role {role} for some", by.name);
+    Err(Fault::RoleTooSmall.error(text))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

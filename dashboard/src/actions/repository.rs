@@ -33,8 +33,11 @@ pub(super) fn change(form: &Form) -> Result<ConnectionChange, ApiError> {
 pub(super) fn connect(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
     request.of_app(&endpoints::APP)?;
     let app = [request.param(0)];
-    let had_token = optional(request.api.call(&endpoints::CONNECTION, &app, &()))?.is_some_and(|old| old.has_token);
-    let new = request.api.call(&endpoints::CONNECTION_SET, &app, &change(form)?)?;
+    let old = optional(request.api.call(&endpoints::CONNECTION, &app, &()))?;
+    let (had_token, mut change) = (old.as_ref().is_some_and(|old| old.has_token), change(form)?);
+    // A URL gives a project's file the user's permissions.
+    change.url.take_if(|url| old.is_some_and(|old| old.settings.url == url.0));
+    let new = request.api.call(&endpoints::CONNECTION_SET, &app, &change)?;
     let lost = if had_token && !new.has_token { ". The token was removed, because a URL changed" } else { "" };
     Ok(Outcome::Done(format!("Connected to {}{lost}", new.settings.url)))
 }

@@ -117,6 +117,9 @@ pub const FOR_APP: &str = "Slipway-For-App";
 /// The header that gives a request with [`FOR_APP`] the permissions of whoever connected that app, up to `app-admin`.
 pub const AS_CONNECTOR: &str = "Slipway-As-Connector";
 
+/// The header of a client that reads `x-slipway`. Without it, a request with none of those settings is refused for a project that has some.
+pub const READS_EXTENSION: &str = "Slipway-Reads-Extension";
+
 /// The header with which root supplies a name for the audit log.
 pub const BY: &str = "Slipway-By";
 

@@ -30,6 +30,11 @@ services:
     environment: {API_URL: "${API_URL}"}
     ports: [8080]
     x-slipway: {builder: buildpacks, directory: web, paths: [web]}
+  docs:
+    build: docs
+    environment: {SESSION: "${SESSION}"}
+    ports: [8080]
+    x-slipway: {builder: buildpacks, build_command: "echo $$SESSION > index.html"}
   api: &api
     build: api
     environment:
@@ -111,8 +116,13 @@ fn cluster_project_deploys_from_gitea_and_previews_all_services() {
         &[images::busybox(), images::programs(&[&postgres_programs().join("psql")])],
         &json!({}),
     );
-    let files =
-        [("compose.yaml", SHOP), ("web/index.html", "web one"), ("api/Dockerfile", API), ("api/index.html", "api one")];
+    let files = [
+        ("compose.yaml", SHOP),
+        ("web/index.html", "web one"),
+        ("docs/index.html", ""),
+        ("api/Dockerfile", API),
+        ("api/index.html", "api one"),
+    ];
     let shop = Shop { host, forge: Forge::start(host, &files), laptop: Laptop::new(host, "shop", "app-admin") };
     let Shop { forge, laptop, .. } = &shop;
     laptop.write("token", &forge.token);
@@ -133,6 +143,7 @@ fn cluster_project_deploys_from_gitea_and_previews_all_services() {
     assert_eq!(["shop-web", "shop-api", "shop-worker"].map(|app| shop.builds(app).len()), [1, 2, 0]);
     assert_eq!(laptop.jobs("shop-web"), web, "an unchanged service was restarted");
 
+    narrow_roles(&shop);
     let inventory = Inventory::of(host);
     let (number, preview) = preview(&shop);
     isolation(&shop, &preview);
@@ -141,6 +152,18 @@ fn cluster_project_deploys_from_gitea_and_previews_all_services() {
     let ids = inventory.newer_apps(host);
     forge.set_open(number, false);
     inventory.wait_until_restored(host, &ids);
+}
+
+/// A role for the project's own app alone reaches none of its services.
+fn narrow_roles(Shop { host, .. }: &Shop<'_>) {
+    let narrow = Laptop {
+        host,
+        dir: host.path("shop"),
+        variables: host.login(&["narrow", "--role", "app-admin", "--for", "shop"]).into(),
+    };
+    for command in ["env set COMPOSE_FILE=other.yaml", "env set STRIPE=other", "previews on --scrub ''", "rebuild"] {
+        has(&narrow.sh(&format!("slipway {command} --app shop")).failed(), &["project shop"]);
+    }
 }
 
 fn preview(shop: &Shop<'_>) -> (u64, String) {
@@ -194,7 +217,8 @@ fn isolation(shop: &Shop<'_>, preview: &str) {
         laptop.inside(&worker, "echo $STRIPE $LIVE_ONLY; wget -qO- http://web:8080").ok(),
         "test-key unset\nweb two"
     );
-    let variables = laptop.inside(&worker, "env").ok();
+    assert_eq!(get(shop.host, "shop-docs", "/").body.trim(), of_production("echo $SESSION"));
+    let variables = laptop.inside(&worker, "env").ok() + &get(shop.host, &shop.app(preview, "docs"), "/").body;
     for secret in of_production("echo $STRIPE $LIVE_ONLY $SESSION $DATABASE_URL $REDIS_URL").split(' ') {
         assert!(secret.len() > 7 && !variables.contains(secret), "{secret}");
     }
@@ -243,17 +267,18 @@ const HOSTILE: [&str; 22] = [
 /// The settings, jobs, routes, links, volumes and datastores of all apps that are not previews.
 fn outside(host: &Cluster) -> Vec<Value> {
     let controller = host.controller();
-    let apps = ["bank", "shop", "shop-web", "shop-api", "shop-worker", "shop-db", "shop-cache"].map(|name| {
-        let mut jobs = controller.call(&endpoints::JOBS, &[name], &()).unwrap();
-        jobs.retain(|job| json!(job)["state"] == "up");
-        json!([
-            controller.call(&endpoints::APP, &[name], &()).unwrap(),
-            controller.call(&endpoints::ROUTES, &[name], &()).unwrap(),
-            controller.call(&endpoints::LINKS, &[name], &()).unwrap(),
-            controller.call(&endpoints::RESOURCES, &[name], &()).unwrap(),
-            Vec::from_iter(jobs.into_iter().map(|job| job.id)),
-        ])
-    });
+    let apps =
+        ["bank", "shop", "shop-web", "shop-docs", "shop-api", "shop-worker", "shop-db", "shop-cache"].map(|name| {
+            let mut jobs = controller.call(&endpoints::JOBS, &[name], &()).unwrap();
+            jobs.retain(|job| json!(job)["state"] == "up" && name != "shop");
+            json!([
+                controller.call(&endpoints::APP, &[name], &()).unwrap(),
+                controller.call(&endpoints::ROUTES, &[name], &()).unwrap(),
+                controller.call(&endpoints::LINKS, &[name], &()).unwrap(),
+                controller.call(&endpoints::RESOURCES, &[name], &()).unwrap(),
+                Vec::from_iter(jobs.into_iter().map(|job| job.id)),
+            ])
+        });
     let names = host
         .json(&["apps"])
         .as_array()

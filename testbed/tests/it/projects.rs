@@ -53,6 +53,7 @@ fn cluster_project_file_has_secrets_references_drift_and_environments() {
     let laptop = &Laptop::new(host, "shop", "app-admin");
     laptop.write("compose.yaml", SHOP);
     laptop.write("web/Dockerfile", WEB);
+    has(&laptop.said("compose up --dry-run"), &["MAIL: a dry run does not run its command"]);
     has(&laptop.sh("slipway compose up").failed(), &["STRIPE", "slipway env set"]);
     has(&laptop.said("env set STRIPE=stripe-secret --app shop"), &["`slipway compose up`"]);
     let said = laptop.said("compose up");
@@ -66,6 +67,10 @@ fn cluster_project_file_has_secrets_references_drift_and_environments() {
     has(&get(host, "shop-web", "/").body, &["one http://shop-api.slipway.localhost"]);
     has(&laptop.said("task --app shop-web"), &["report"]);
     laptop.said("compose up --dry-run --exit-code");
+
+    let plain =
+        host.controller().call(&api::controller::COMPOSE_PLAN, &["shop"], &types::compose::ComposeProject::default());
+    has(&plain.unwrap_err().to_string(), &["which this client does not read"]);
 
     drift(laptop);
     stale_plan(laptop);

@@ -9,7 +9,7 @@ use types::{ApiError, Digest};
 
 use super::variables::{Variables, address};
 use crate::client::{Flags, Request};
-use crate::{Memory, Options, emit};
+use crate::{Memory, MountKind, Options, emit};
 
 /// Finds the digest of an image.
 pub(super) type Pin<'a> = &'a dyn Fn(&Reference) -> Result<Digest, ApiError>;
@@ -141,7 +141,9 @@ impl Converter {
                 _ => ("", short[0], false),
             };
             let top = source.strip_prefix('/').map(|path| path.split('/').next().unwrap_or_default());
-            if let Some(content) = content.as_ref().map(text_of) {
+            if target.contains(':') {
+                return Err(format!("{name} has a mount whose path has a colon"));
+            } else if let Some(content) = content.as_ref().map(text_of) {
                 let key = slug(&format!("{name}-{}", configs.len() + 1));
                 configs.push(
                     json!({ "source": key, "target": target, "mode": content.starts_with("#!").then_some(0o755) }),
@@ -157,11 +159,9 @@ impl Converter {
             } else if top.is_some_and(|top| top.is_empty() || SYSTEM_DIRECTORIES.contains(&top)) {
                 return Err(format!("{name} mounts {source} of the host"));
             } else if part("type") == "tmpfs" || source.is_empty() {
-                mounts.push(if part("type") == "tmpfs" {
-                    json!({ "type": "tmpfs", "target": target })
-                } else {
-                    target.into()
-                });
+                mounts.push(
+                    json!({ "type": if part("type") == "tmpfs" { "tmpfs" } else { "volume" }, "target": target }),
+                );
             } else {
                 let key = Some(slug(source)).filter(|key| !key.is_empty()).unwrap_or_else(|| "data".to_owned());
                 mounts.push(format!("{key}:{target}{}", if is_read_only { ":ro" } else { "" }).into());
@@ -297,6 +297,10 @@ fn check(file: &str) -> Result<(), String> {
     };
     let project = crate::load(&source, &Options { working_directory: directory.into(), ..Options::default() });
     let project = project.map_err(|error| without_place(error.to_string()))?;
+    let mut mounts = project.services.values().flat_map(|service| &service.volumes);
+    if mounts.any(|mount| matches!(mount.kind, MountKind::Bind { .. } | MountKind::Outside { .. })) {
+        return Err("it mounts local files".to_owned());
+    }
     Request::new(&source, &project, &Flags::default()).map(drop).map_err(|error| without_place(error.message))
 }
 

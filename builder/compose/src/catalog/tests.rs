@@ -87,6 +87,7 @@ fn template_that_cannot_run_gets_a_reason() {
     for (keys, reason) in [
         ("volumes: ['/var/run/docker.sock:/s']", "mounts /var/run/docker.sock"),
         ("env_file: [{path: .env, required: false}]", "the key env_file"),
+        ("volumes: [{type: volume, target: '.:/loot'}]", "has a colon"),
         ("build: .", "the key build"),
         ("privileged: true", "here: services.a.privileged"),
         ("ports: ['53:53/udp']", "UDP"),

@@ -10,7 +10,9 @@ use types::app::Map;
 use crate::support::term;
 
 /// The output of each command, without its last line break. A single string is a shell command.
-pub(super) fn values(project: &Project) -> Result<Map> {
+///
+/// A dry run may be of somebody else's pull request, so it runs none, and the values are empty.
+pub(super) fn values(project: &Project, is_dry_run: bool) -> Result<Map> {
     let mut values = Map::new();
     for (name, variable) in &project.settings.variables {
         let shell = if cfg!(windows) { ["cmd", "/C"] } else { ["sh", "-c"] };
@@ -19,6 +21,11 @@ pub(super) fn values(project: &Project) -> Result<Map> {
             [line] => vec![shell[0], shell[1], line],
             words => words.iter().map(String::as_str).collect(),
         };
+        if is_dry_run {
+            term::note(&format!("{name}: a dry run does not run its command, and plans with the stored value"));
+            values.insert(name.clone(), String::new());
+            continue;
+        }
         term::note(&format!("{name}: running {}", os::text::printable(&variable.command.join(" "), 200)));
         let failed = |cause: String| {
             let error = Fault::CommandFailed.error(format!("the command of the variable {name} {cause}"));

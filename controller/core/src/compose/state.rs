@@ -78,6 +78,12 @@ impl Cluster {
         self.members.get(HOME)
     }
 
+    /// Whether a file with `x-slipway` was applied.
+    #[must_use]
+    pub fn has_settings(&self) -> bool {
+        self.home().is_some() || self.members.values().any(|member| member.app.meta.contains_key(META_OWNED))
+    }
+
     /// The state of the preview that the project is.
     #[must_use]
     pub fn preview(&self) -> Option<&Preview> {

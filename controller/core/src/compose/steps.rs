@@ -248,6 +248,8 @@ impl ServicePlan {
     }
 
     fn classify(&mut self) {
+        // If the deployment fails, the old code still needs its datastore.
+        self.steps.sort_by_key(|(_, step)| matches!(step, Step::Deprovision(_)));
         let is_record =
             |(_, step): &(Phase, Step)| matches!(step, Step::Configure(settings) if settings.is_bookkeeping());
         self.change.action = match self.steps.first() {

@@ -186,6 +186,7 @@ pub(super) fn resolve(project: &ComposeProject, cluster: &Cluster) -> Result<Res
         check(name, variable, project)?;
         let known = stored.and_then(|stored| stored.get(name));
         let given = project.values.get(name).filter(|_| !variable.command.is_empty());
+        let (is_deferred, given) = (given.is_some_and(String::is_empty), given.filter(|value| !value.is_empty()));
         resolved
             .secrets
             .values
@@ -197,6 +198,7 @@ pub(super) fn resolve(project: &ComposeProject, cluster: &Cluster) -> Result<Res
                 resolved.secrets.generated.insert(name.clone(), (format, variable.length.unwrap_or(LENGTH)));
                 PLANNED.into()
             }
+            (None, None) if is_deferred => PLANNED.into(),
             (None, None) => {
                 resolved.missing.push(name.clone());
                 String::new()

@@ -1,5 +1,6 @@
 //! Turns a request into the project that is run: confined if it is for a preview, and with the code that it takes from another.
 
+use api::controller::READS_EXTENSION;
 use api::objects::ARTIFACTS;
 use controller_core::compose::{self, Cluster, Member, Plan};
 use data_encoding::HEXLOWER;
@@ -7,7 +8,7 @@ use rpc_server::serve::Call;
 use sha2::{Digest as _, Sha256};
 use types::access::{Grant, Principal, Role};
 use types::app::{App, Release};
-use types::compose::{Builder, ComposeProject, META_BUILD};
+use types::compose::{Builder, ComposeProject, META_BUILD, ServiceSettings};
 use types::{ApiError, ArtifactId, Code, Fault};
 
 use super::check;
@@ -35,6 +36,7 @@ impl Request {
         let name = call.param(0);
         let members = observe::cluster(controller, name, None)?;
         check::role(call, &members, Role::AppDeploy)?;
+        check_client(call, asked, &members)?;
         let group = members.home().map(|home| &home.app).filter(|app| app.preview.is_some());
         let (mut project, mut notes, author) = match group.zip(members.preview()) {
             Some((group, preview)) => {
@@ -79,6 +81,18 @@ impl Request {
     }
 }
 
+/// An earlier client ignores `x-slipway`, so its request would remove those settings and empty the secrets.
+fn check_client(call: &Call, asked: &ComposeProject, cluster: &Cluster) -> Result<(), ApiError> {
+    let is_plain = asked.variables.is_empty()
+        && asked.previews.is_none()
+        && asked.services.values().all(|one| one.settings == ServiceSettings::default());
+    if call.header(READS_EXTENSION).is_none() && is_plain && cluster.has_settings() {
+        let text = format!("project {} has settings of x-slipway, which this client does not read", call.param(0));
+        return Err(Fault::Validation.error(text).hint("use a client of the cluster's version"));
+    }
+    Ok(())
+}
+
 /// Whoever can deploy a preview administers its services, and a file that is applied to it has no other permission.
 fn within(call: &Call, group: &App) -> Result<Call, ApiError> {
     let by = Principal { grant: Grant { role: Role::AppAdmin, apps: [group.id.clone()].into() }, ..call.by().clone() };
@@ -86,9 +100,9 @@ fn within(call: &Call, group: &App) -> Result<Call, ApiError> {
     Ok(own.ok_or_else(|| ApiError::invalid("the request", "has no valid path"))?.with_params(&[call.param(0)]))
 }
 
-/// A tag that the client has yet to check does not count, and neither does a job count.
+/// Job counts do not count, and neither do the tags and commands that a dry run leaves for later.
 fn digest(project: &ComposeProject, cluster: &Cluster) -> String {
-    let mut project = project.clone();
+    let mut project = ComposeProject { values: [].into(), ..project.clone() };
     project.services.values_mut().for_each(|service| service.artifact = None);
     let mut hash = Sha256::new_with_prefix(json(&project));
     for Member { app, items, volumes, resources, .. } in cluster.members.values() {

@@ -178,8 +178,11 @@ impl Run<'_, '_> {
             Next::Wait => {
                 let members = cluster.members.iter().filter(|(_, member)| member.is_busy);
                 busy.extend(members.map(|(service, member)| (service.clone(), member.app.clone())));
-                self.progress.begin_wait("deployments", WAIT_MAX);
                 // A copy of data has no deployment, and may take hours.
+                if busy.is_empty() && self.progress.is_overdue() {
+                    self.progress.go_on();
+                }
+                self.progress.begin_wait("deployments", WAIT_MAX);
                 return Ok(if busy.is_empty() { POLL * 5 } else { POLL });
             }
             Next::Exit(service) => return self.await_exit(&cluster, &service.change.service),

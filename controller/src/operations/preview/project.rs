@@ -151,7 +151,11 @@ impl Forked {
             let code = model.release.clone().expect("the service has code");
             let (variables, meta) = compose::scrub_variables(&model.app, &code.env, &self.datastores);
             self.connect(controller, app, &meta)?;
-            let env = Model::read(controller, &group.id)?.env().into_iter().chain(variables).collect();
+            // Whoever deploys the parent sets the others, and could replace the code of another project's command with them.
+            let parent =
+                group.preview.as_ref().filter(|preview| preview.settings.source.as_ref() == Some(&preview.parent));
+            let own = parent.map(|_| Model::read(controller, &group.id)).transpose()?.map(|own| own.env());
+            let env = own.into_iter().flatten().chain(variables).collect();
             let mut release = Release { app_id: app.id.clone(), env, files: Map::new(), ..code };
             release.processes.values_mut().for_each(|spec| spec.env.clear());
             secrets::seal(controller, app, &mut release, None)?;

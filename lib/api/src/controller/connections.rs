@@ -117,7 +117,7 @@ pub struct Connection {
     /// The reason why commits of the branch are held back; null while they are deployed as usual.
     #[serde(default)]
     pub hold: Option<Hold>,
-    /// The caller that last changed the settings.
+    /// The caller that named the repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connected_by: Option<String>,
 }
@@ -163,7 +163,7 @@ pub struct ConnectionRecord {
     /// The number of times that a user has asked for the branch's code back, after it was replaced.
     #[serde(default)]
     pub resumes: u64,
-    /// The caller that last changed the settings. A project's file acts with its permissions.
+    /// The caller that named the repository. A project's file acts with its permissions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connector: Option<Connector>,
 }
@@ -175,6 +175,9 @@ pub struct Connector {
     pub name: String,
     /// Its permissions at that time, up to `app-admin`.
     pub grant: types::access::Grant,
+    /// The expiry of its credential in Unix milliseconds, or 0.
+    #[serde(default)]
+    pub ends_ms: u64,
 }
 
 impl ConnectionRecord {

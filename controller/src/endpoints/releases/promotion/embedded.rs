@@ -10,6 +10,7 @@ use os::clock;
 use stdx::Instant;
 use types::ApiError;
 use types::app::{App, Artifact, ArtifactKind, META_DOCKERFILE, Map, Release};
+use types::compose::{META_BUILD, META_SERVICE};
 
 use crate::records::state::Controller;
 use crate::records::{releases, secrets};
@@ -55,9 +56,14 @@ fn compare(controller: &Controller, source: &App, release: &Release, target: &Ma
         return Ok(Embedded { names: Vec::new(), is_partial: false });
     };
     // A change of the config builds nothing, so the oldest release with this code has the build's values.
-    let first =
-        releases::outlines(&controller.store, &source.id)?.into_iter().rfind(|one| one.artifacts == release.artifacts);
-    let first = first.map(|one| controller.release(one.id.as_str())).transpose()?.map(|row| row.value);
+    let all = releases::outlines(&controller.store, &source.id)?
+        .into_iter()
+        .rev()
+        .filter(|one| one.artifacts == release.artifacts);
+    // The one that the build of a project's service has made has no variables.
+    let is_only_code = |one: &Release| one.meta.contains_key(META_BUILD) && !one.meta.contains_key(META_SERVICE);
+    let mut all = all.map(|one| controller.release(one.id.as_str()).map(|row| row.value));
+    let first = all.find(|one| !one.as_ref().is_ok_and(is_only_code)).transpose()?;
     let built = secrets::open(controller, first.unwrap_or_else(|| release.clone()))?.env;
     if artifact.kind != ArtifactKind::Slug {
         return Ok(Embedded { names: embedded_in_image(&built, target), is_partial: false });
