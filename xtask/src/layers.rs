@@ -70,6 +70,7 @@ pub(crate) const WITHIN: &[(&str, &str)] = &[
     ("host-api", "calendar"),
     ("api", "host-api"),
     ("appspec", "api"),
+    ("appspec", "calendar"),
     ("api", "rpc"),
     ("api", "store-client"),
     ("rpc-server", "rpc"),
