@@ -164,7 +164,8 @@ impl Catalog {
 
 /// The explanation of a new app's password.
 pub const PASSWORD_NOTE: &str = "the app's URLs take this password with any user name, so that no stranger gets its setup page; it is \
-                                 not shown again. Once you have an account, remove `routes` from the file and deploy it";
+                                 not shown again. Once you have an account, remove `routes` from the file and deploy it. Until then, \
+ the app gets no header Authorization, which its API may need";
 
 /// A random password for [`Choices`].
 #[must_use]
@@ -177,7 +178,9 @@ pub fn password() -> String {
 pub fn project_name(template: &str) -> String {
     let name = template.split("-with").next().unwrap_or(template).to_ascii_lowercase().replace('.', "-");
     let start = if name.starts_with(|c: char| c.is_ascii_alphabetic()) { "" } else { "app-" };
-    format!("{start}{name:.14}").trim_end_matches(['-', '_']).to_owned()
+    let short = format!("{name:.15}");
+    let words = short.rsplit_once('-').filter(|_| short.len() < name.len()).map_or(short.as_str(), |(words, _)| words);
+    format!("{start}{}", words.trim_end_matches(['-', '_']))
 }
 
 /// The digest that a tag has now, in its registry or in the cluster's mirror. No login is sent.

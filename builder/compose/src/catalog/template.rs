@@ -72,8 +72,13 @@ fn environment(service: &Object) -> Object {
     };
     match service.get("environment") {
         Some(Value::Array(items)) => items.iter().map(item).collect(),
+        // Coolify's own tools write a merged list as a mapping with numbers for its keys.
         Some(Value::Object(all)) => {
-            all.iter().map(|(name, value)| pair((name, (!value.is_null()).then(|| text_of(value))))).collect()
+            let entry = |(key, value): (&String, &Value)| match key.parse::<u32>() {
+                Ok(_) => item(value),
+                Err(_) => pair((key, (!value.is_null()).then(|| text_of(value)))),
+            };
+            all.iter().map(entry).collect()
         }
         _ => Object::new(),
     }
@@ -226,7 +231,8 @@ impl Converter {
         self.ports(name, service, http)?;
         let image = Reference::parse(service.get("image").and_then(Value::as_str).unwrap_or_default()).ok();
         let image = image.filter(|image| !image.is_loopback()).ok_or_else(|| format!("{name} has no valid image"))?;
-        let is_postgres = ["library/postgres", "postgis/postgis"].contains(&image.repository()) && http.is_none();
+        let is_postgres = ["library/postgres", "postgis/postgis", "pgvector/pgvector"].contains(&image.repository())
+            && http.is_none();
         let password = image::digest_of(choices.password.as_bytes());
         let settings = match http {
             Some(_) => Some(json!({ "routes": [{ "policy": { "password_sha256": password } }] })),
@@ -335,6 +341,12 @@ pub(super) fn convert(
     {
         converter.notes.push("warning: it has no PostgreSQL that could be managed".to_owned());
     }
+    converter.notes.extend(
+        ports
+            .values()
+            .all(Option::is_none)
+            .then(|| "warning: it declares no URL; add `ports` to a service for one".to_owned()),
+    );
     check(&converter.file(choices.project, &services))?;
     converter.pin(&mut services, pin);
     let file = converter.file(choices.project, &services);

@@ -51,7 +51,7 @@ impl NewDatabase {
         let (repository, tag) = last.split_once(':').unwrap_or((last, ""));
         let kind = match repository {
             _ if service.build.is_some() => None,
-            "postgres" | "postgresql" | "postgis" => Some(Kind::Postgres),
+            "postgres" | "postgresql" | "postgis" | "pgvector" => Some(Kind::Postgres),
             "redis" | "valkey" => Some(Kind::Redis),
             "mysql" | "mariadb" => Some(Kind::Mysql),
             _ => None,
@@ -64,7 +64,7 @@ impl NewDatabase {
             )
             .hint("leave that service out of --managed, or name its `engine` under x-slipway.managed")
         })?;
-        let major = tag.split(['.', '-']).next().and_then(|major| major.parse().ok());
+        let major = tag.trim_start_matches("pg").split(['.', '-']).next().and_then(|major| major.parse().ok());
         let version = major.filter(|major| kind == Kind::Postgres && PostgresServer::MAJORS.contains(major));
         let postgis = settings.postgis.unwrap_or(repository == "postgis");
         Ok(NewDatabase { version: settings.version.or(version), postgis, ..NewDatabase::new(kind, settings) })
@@ -156,6 +156,18 @@ impl Replacement<'_> {
                 changed.push(path.clone());
             }
         }
+        // Some programs have no other server, and call its settings just HOST, USER and PASSWORD.
+        if self.kind != Kind::Redis && env.values().any(|value| self.is_host(value)) {
+            for (part, word) in [(Part::User, "USER"), (Part::Password, "PASS")] {
+                let old = if found.contains(&part) { Vec::new() } else { self.old(part) };
+                for (name, value) in env.iter_mut().filter(|(name, value)| {
+                    name.to_ascii_uppercase().contains(word) && !value.is_empty() && old.contains(value)
+                }) {
+                    *value = self.new_value(part, &mut found);
+                    changed.push(name.clone());
+                }
+            }
+        }
         if self.kind == Kind::Redis && !found.contains(&Part::Password) {
             let prefixes = env
                 .iter()
@@ -231,7 +243,7 @@ impl Replacement<'_> {
     fn single(&self, name: &str, value: &str, found: &mut Found) -> Option<String> {
         let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
         let (own, foreign): (&[&str], &[&str]) = match self.kind {
-            Kind::Postgres => (&["POSTGRES", "PG"], &["MYSQL", "MARIA", "REDIS", "MONGO"]),
+            Kind::Postgres => (&["POSTGRE", "PG"], &["MYSQL", "MARIA", "REDIS", "MONGO"]),
             Kind::Mysql => (&["MYSQL", "MARIA"], &["POSTGRES", "REDIS", "MONGO"]),
             Kind::Redis => (&["REDIS", "VALKEY"], &[]),
         };
@@ -321,6 +333,17 @@ mod tests {
             .filter_map(|pair| pair.split_once('='))
             .map(|(name, value)| (name.into(), value.into()))
             .collect()
+    }
+
+    #[test]
+    fn plain_names_get_the_login_only_if_no_other_variable_has_it() {
+        let server = "POSTGRES_USER=ann|POSTGRES_PASSWORD=old";
+        assert_eq!(
+            rewritten(Kind::Postgres, server, "HOST=db|USER=ann|PASSWORD=old").0,
+            map("HOST=db|USER=u1|PASSWORD=new")
+        );
+        let kept = rewritten(Kind::Postgres, server, "HOST=db|DB_PASS=old|ADMIN_PASSWORD=old").0;
+        assert_eq!(kept, map("HOST=db|DB_PASS=new|ADMIN_PASSWORD=old"));
     }
 
     /// The client's variables after the replacement of a service `db`, and the notes.

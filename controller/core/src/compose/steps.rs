@@ -140,7 +140,7 @@ fn home(name: &str, resolved: &Resolved, cluster: &Cluster) -> Result<Option<Ser
         );
     } else {
         if !missing.is_empty() {
-            own.change.notes.push(format!("warning: needs {missing}, which is not set"));
+            own.change.notes.push(format!("warning: needs a value for {missing}"));
             own.add(Phase::Create, Step::Require(resolved.missing.clone()), "");
         }
         let mut owned = Owned::default();

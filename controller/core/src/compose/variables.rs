@@ -13,8 +13,10 @@ use super::state::{Cluster, Member};
 use crate::limits::ENV_VALUE_BYTES_MAX;
 use crate::validate;
 
-/// The value of a variable that a step of the plan will create.
-const PLANNED: &str = "?";
+/// The value of a variable that a step of the plan will create. It may be part of a URL, and is compared with others.
+fn planned(name: &str) -> String {
+    format!("planned-{name}")
+}
 
 const LENGTH: u32 = 32;
 const LENGTHS: core::ops::RangeInclusive<u32> = 4..=1_024;
@@ -147,10 +149,10 @@ impl Resolver<'_> {
             match (of_resources, spec.environment.get(wanted)) {
                 (Some(value), _) => value.clone(),
                 _ if member.and_then(Member::database).is_some() => return Err(lacks()),
-                _ if is_managed => PLANNED.into(),
+                _ if is_managed => planned(name),
                 (None, Some(_)) if depth >= DEPTH_MAX => return Err(invalid("refers to itself".into())),
                 (None, Some(text)) => self.expand(text, depth + 1, &mut BTreeSet::new())?,
-                (None, None) => of_release().cloned().or(is_coming.then(|| PLANNED.into())).ok_or_else(lacks)?,
+                (None, None) => of_release().cloned().or(is_coming.then(|| planned(name))).ok_or_else(lacks)?,
             }
         };
         self.values.insert(name.into(), value.clone());
@@ -196,9 +198,9 @@ pub(super) fn resolve(project: &ComposeProject, cluster: &Cluster) -> Result<Res
             (Some(value), _) => value.clone(),
             (None, Some(format)) => {
                 resolved.secrets.generated.insert(name.clone(), (format, variable.length.unwrap_or(LENGTH)));
-                PLANNED.into()
+                planned(name)
             }
-            (None, None) if is_deferred => PLANNED.into(),
+            (None, None) if is_deferred => planned(name),
             (None, None) => {
                 resolved.missing.push(name.clone());
                 String::new()

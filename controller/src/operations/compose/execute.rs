@@ -104,7 +104,7 @@ pub(crate) fn check_adoption(call: &Call, app: &App) -> Result<(), ApiError> {
 pub(crate) fn missing_variables(home: &AppName, names: &[String]) -> ApiError {
     let pairs = Vec::from_iter(names.iter().map(|name| format!("{name}=VALUE"))).join(" ");
     Fault::Validation
-        .error(format!("the project needs {}, which is not set in app {home}", names.join(", ")))
+        .error(format!("the project needs a value for {} in app {home}", names.join(", ")))
         .hint(format!("slipway env set {pairs} --app {home}"))
 }
 
