@@ -12,7 +12,6 @@ use types::job::JobState;
 use types::{ApiError, AppId};
 
 use crate::records::change::{By, Change, json};
-use crate::records::jobs::view;
 use crate::records::state::Controller;
 use crate::records::{apps, formations};
 
@@ -51,7 +50,7 @@ pub(crate) fn record(controller: &Controller, claim: &Row<Claim>, status: i32) -
         app.meta.insert(META_EXITED.to_owned(), format!("{} {status}", release.id));
         let stopped = Claim { stop: Some(StopOrder::Kill), ..claim.value.clone() };
         let change = Change::new()
-            .with(|txn| view::marked(CLAIMS.put_in(txn.if_unchanged(&CLAIMS.key(&id), claim.revision), &id, &stopped)))
+            .with(|txn| CLAIMS.put_in(txn.if_unchanged(&CLAIMS.key(&id), claim.revision), &id, &stopped))
             .with(|txn| apps::put(txn, &app))
             .tell(Some(&app.id), "app", app.id.as_str(), json(&app));
         Ok((formations::put(store, change, &app, &release, &controller.artifacts(&release)?, &counts)?, ()))
