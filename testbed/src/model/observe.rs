@@ -18,7 +18,10 @@ use crate::Cluster;
 use crate::cluster::HTTP_PORT;
 use crate::http::{Answer, Connection};
 
-/// The app of the Compose project's service.
+/// The Compose project and its own app.
+pub(super) const PROJECT: &str = "project";
+
+/// The app of its service.
 pub(super) const WRITER: &str = "project-writer";
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -66,11 +69,14 @@ pub(super) fn store(host: &Cluster) -> StoreClient {
     StoreClient::new(&api::paths::store_socket(&host.path("run")))
 }
 
-/// The apps that users have created, except for that of the Compose project.
+/// The apps that users have created, except for those of the Compose project.
 pub(super) fn apps(controller: &Client) -> Result<Vec<types::app::App>> {
     let mut all = controller.call(&endpoints::APPS, &[], &())?;
     all.retain(|app| {
-        !app.is_system() && app.datastore().is_none() && app.preview.is_none() && app.name.as_str() != WRITER
+        !app.is_system()
+            && app.datastore().is_none()
+            && app.preview.is_none()
+            && !app.name.as_str().starts_with(PROJECT)
     });
     Ok(all)
 }
@@ -158,9 +164,12 @@ impl View {
             apps.insert(app.name.to_string(), view);
         }
         let trash = controller.call(&endpoints::TRASH, &[], &())?.into_iter();
-        let trash = trash.filter(|entry| entry.kind == TrashKind::App).map(|entry| entry.name).collect();
+        let trash = trash
+            .filter(|entry| entry.kind == TrashKind::App && !entry.name.starts_with(PROJECT))
+            .map(|entry| entry.name)
+            .collect();
         let is_project_running =
-            controller.call(&endpoints::COMPOSE, &["project"], &())?.iter().any(|one| one.desired > 0);
+            controller.call(&endpoints::COMPOSE, &[PROJECT], &())?.iter().any(|one| one.desired > 0);
         Ok(View { apps, trash, is_project_running })
     }
 

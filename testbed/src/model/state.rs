@@ -147,7 +147,7 @@ impl State {
                 need(!std::mem::replace(&mut self.has_had_sql, true))?;
                 self.apps.get_mut(name)?.rows = Some((engine, Marks::new()));
             }
-            Step::ComposeUp => self.project = Some(true),
+            Step::ComposeUp | Step::ComposePromote => self.project = Some(true),
             Step::ComposeDown => need(self.project.replace(false)?)?,
             Step::ComposeStart => need(!self.project.replace(true)?)?,
             Step::KillWriter => need(self.project?)?,
@@ -199,6 +199,7 @@ impl State {
             Step::ToggleDomain(_) => flip(&mut app.has_domain),
             Step::ToggleToken(_) => flip(&mut app.has_token),
             Step::TogglePreview(..) => flip(&mut app.has_preview),
+            Step::ResetPreview(_) => need(app.has_preview)?,
             Step::Snapshot(_, mark) => app.snapshot = Some((mark, app.files.clone()?)),
             Step::RestoreSnapshot(_) => app.files = Some(app.snapshot.clone()?.1),
             Step::RestoreVolume(_) => {

@@ -78,6 +78,8 @@ pub enum Step {
     ToggleToken(Name),
     /// Push a branch with this code, or end its preview.
     TogglePreview(Name, u32),
+    /// Give its preview new data.
+    ResetPreview(Name),
     /// Take a snapshot of the volume.
     Snapshot(Name, u32),
     /// Restore the volume from its last snapshot.
@@ -126,6 +128,8 @@ pub enum Step {
     ComposeStart,
     /// Deploy the Compose project, or take it down and deploy it again at once.
     ComposeUp,
+    /// Deploy another environment of the Compose project, promote its code, and delete it.
+    ComposePromote,
     /// Kill the job of the Compose project.
     KillWriter,
     /// Drain a host, and let it take jobs again.
@@ -234,11 +238,11 @@ impl Step {
             &[Create(other, mark), Import(third, other, mark), Import(other, third, mark)],
             &[Delete(app), Undelete(app), Purge(app)],
             &[Create(other, mark), ToggleLink(app, other), TogglePort(app), TogglePort(app), ToggleToken(app)],
-            &[TogglePreview(app, mark)],
+            &[TogglePreview(app, mark), ResetPreview(app)],
             &[Snapshot(app, mark), Write(app, mark), RestoreSnapshot(app), RestoreSnapshot(app)],
             &[RemoveRedis(app), RotateRedis(app)],
             &[AddSql(app, engine), RollBackSql(app), RemoveSql(app)],
-            &[ComposeUp, ComposeDown, ComposeStart, KillWriter],
+            &[ComposeUp, ComposeDown, ComposeStart, ComposePromote, KillWriter],
             &[Drain(1 + rng.index(2)), MoveVolume(app)],
             &[ToggleHost(app), RollBackRedis(app)],
             &[ToggleClock, RestoreVolume(app)],
@@ -262,6 +266,7 @@ impl Step {
             | Snapshot(app, _)
             | Promote(app, _)
             | ToggleLink(app, _)
+            | ResetPreview(app)
             | AddVolume(app)
             | AddRedis(app)
             | SetSecret(app)
@@ -291,9 +296,8 @@ impl Step {
             | Import(app, ..)
             | Purge(app)
             | RestoreApp(app) => vec![app],
-            Backup | ComposeUp | ComposeDown | ComposeStart | KillWriter | Drain(_) | ToggleHost(_) | ToggleClock => {
-                Vec::new()
-            }
+            Backup | ComposeUp | ComposeDown | ComposeStart | ComposePromote | KillWriter | Drain(_)
+            | ToggleHost(_) | ToggleClock => Vec::new(),
         }
     }
 
@@ -395,6 +399,7 @@ impl Move {
             ToggleToken(_) => vec![global(&format!("token create for-{} --role app-read --for {name}", app.id))],
             TogglePreview(..) if app.has_preview => vec![cli("previews end try")],
             TogglePreview(_, code) => vec![cli("previews on"), push("try", code, false)],
+            ResetPreview(_) => vec![cli("previews reset try")],
             Snapshot(_, mark) => vec![cli(&format!("volume snapshot data s{mark}"))],
             RestoreSnapshot(_) => {
                 let snapshot = app.snapshot.map_or(0, |(mark, _)| mark);
@@ -437,6 +442,9 @@ impl Move {
             ComposeDown => vec![global("compose down")],
             ComposeUp if state.project == Some(true) => vec![global("compose down"), global("compose up")],
             ComposeUp | ComposeStart => vec![global("compose up")],
+            ComposePromote => ["compose up", "compose promote --yes", "compose down --volumes --yes"]
+                .map(|words| global(&format!("{words} --environment staging")))
+                .into(),
             KillWriter => vec![global("kill JOB --app project-writer")],
             Drain(host) => ["drain", "undrain"].map(|verb| global(&format!("host {verb} HOST{host}"))).into(),
             ToggleHost(_) if state.is_host_away => vec![Action::PowerOn],

@@ -11,7 +11,7 @@ use serde_json::json;
 use testkit::{TempDir, wait_for};
 
 use self::terminal::Terminal;
-use super::observe::{self, View, WRITER};
+use super::observe::{self, PROJECT, View, WRITER};
 use super::state::State;
 use super::step::{Action, Disturbance, Move, Step};
 use super::{Failure, Rule, Violation};
@@ -360,7 +360,12 @@ impl World {
         let store = observe::store(host);
         eventually(LIMIT, || {
             let controller = host.controller();
-            for app in observe::apps(&controller)?.iter().map(|app| app.name.as_str()).chain([WRITER]) {
+            for app in observe::apps(&controller)?.iter().map(|app| app.name.as_str()).chain([
+                WRITER,
+                PROJECT,
+                "project-staging-writer",
+                "project-staging",
+            ]) {
                 let _ = controller.call_query(&endpoints::APP_DELETE, &[app], &[("purge", "1")], &());
             }
             for entry in controller.call(&endpoints::TRASH, &[], &())? {

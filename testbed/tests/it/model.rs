@@ -42,7 +42,12 @@ fn cluster_commands_change_only_what_they_name_and_can_be_undone() {
     let mut data =
         plain(&[Create("shop", 1), AddVolume("shop"), Write("shop", 2), Snapshot("shop", 3), Write("shop", 4)]);
     data.push(undone(RestoreSnapshot("shop")));
-    play(&[plain(&names), data, plain(&[ComposeUp, ComposeUp, KillWriter])]);
+    play(&[
+        plain(&names),
+        data,
+        plain(&[ComposeUp, ComposeUp, ComposePromote, KillWriter]),
+        plain(&[Create("shop", 1), TogglePreview("shop", 2), ResetPreview("shop")]),
+    ]);
 }
 
 #[test]
