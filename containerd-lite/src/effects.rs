@@ -287,6 +287,8 @@ impl Tools {
         for (number, file) in on_disk.enumerate() {
             let text = match &file.source {
                 FileSource::Text(text) => text.clone().into_bytes(),
+                // The dashboard needs the bundle for one page only, which reports its absence.
+                FileSource::CaBundle if spec.lifecycle == Lifecycle::System => ca_bundle().unwrap_or_default(),
                 FileSource::CaBundle => ca_bundle()?,
             };
             put(&format!("file-{number}"), &file.path, &text)?;

@@ -93,6 +93,11 @@ fn dashboard_works_in_a_browser() {
     let (cluster, sources) = after_the_journey();
     browse(&cluster, &sources, "roles.js");
 
+    // The default catalog is served over HTTPS, which the fixture's is not.
+    let script =
+        "for p in $(pgrep -f '^/usr/local/bin/slipway slipway-dashboard'); do cat /proc/$p/root/etc/ssl/certs/*; done";
+    assert!(cluster.inside("sh", &["-c", script]).ok().contains("BEGIN CERTIFICATE"));
+
     let _ = cluster.slipway(&["domain", "set", "apps.test"]).ok();
     let [chain, key] = cluster.certificate(&["dashboard.apps.test", "shop-web.apps.test"]);
     for (host, app) in [("dashboard.apps.test", "slipway-dashboard"), ("shop-web.apps.test", "shop-web")] {

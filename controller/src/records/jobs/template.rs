@@ -95,8 +95,12 @@ fn template(
             (APP_UID, APP_UID, Vec::new(), String::new(), None);
         job.env.insert("DATASTORE_KIND".to_owned(), kind.as_str().to_owned());
         let users = FileSource::Text(format!("app:x:{APP_UID}:{APP_UID}::/tmp:/bin/sh\n"));
-        let files = [("/etc/passwd", users), ("/etc/ssl/certs/ca-certificates.crt", FileSource::CaBundle)];
-        job.files.extend(files.map(|(path, source)| FileMount { path: path.to_owned(), source, private: false }));
+        job.files.push(FileMount { path: "/etc/passwd".to_owned(), source: users, private: false });
+    }
+    // A datastore reaches its bucket over HTTPS, and the dashboard its catalog.
+    if app.datastore().is_some() || app.id.as_str() == api::dashboard::APP_ID {
+        let path = "/etc/ssl/certs/ca-certificates.crt".to_owned();
+        job.files.push(FileMount { path, source: FileSource::CaBundle, private: false });
     }
     JobTemplate { spec: job, omni: spec.omni, tags: app.tags_for(release, process_type) }
 }
