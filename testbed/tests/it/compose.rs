@@ -305,8 +305,9 @@ fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource(
     laptop.said("compose up");
     has(
         &laptop.sh("slipway compose up --managed cache").failed(),
-        &["has no program redis-cli", "--managed was undone"],
+        &["its data was not copied", "--managed was undone"],
     );
+    has(&laptop.said("log --app wiki-cache"), &["has no program redis-cli"]);
     let said = laptop.sh("slipway compose up --managed cache --no-copy").failed();
     has(&said, &["starts empty", "going back to its image", "--managed was undone: cache runs its image again"]);
     assert_eq!(laptop.inside("wiki-web", "wget -qO- http://cache:6379").ok(), "start\n".repeat(4));

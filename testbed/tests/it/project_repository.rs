@@ -144,6 +144,7 @@ fn cluster_project_deploys_from_gitea_and_previews_all_services() {
     assert_eq!(laptop.jobs("shop-web"), web, "an unchanged service was restarted");
 
     narrow_roles(&shop);
+    create_bank(&shop);
     let inventory = Inventory::of(host);
     let (number, preview) = preview(&shop);
     isolation(&shop, &preview);
@@ -247,9 +248,9 @@ const HOSTILE: [&str; 22] = [
     "services: {x: {PROBE, ports: [80], x-slipway: {routes: [{domain: shop-web.slipway.localhost, path: /a}, {domain: '*.example.test'}]}}}",
     "services: {x: {PROBE, ports: ['3222:22', '3443:443'], x-slipway: {routes: [{type: tcp, port: 3333}]}}}",
     "services: {x: {PROBE, x-slipway: {builder: image, processes: {web: {ports: [{port: 80, proto: tcp, host_port: 3444}]}}}}}",
-    "services: {x: {PROBE, volumes: ['a:/a', 'b:/b']}}\nvolumes: {a: {external: true, name: bank_vault}, b: {name: vault}}",
+    "services: {x: {PROBE, volumes: ['one:/a', 'two:/b']}}\nvolumes: {one: {external: true, name: bank_vault}, two: {name: vault}}",
     "services: {x: {PROBE, volumes: ['/etc:/a', '/var/run/docker.sock:/b']}}",
-    "services: {x: {PROBE, volumes: ['a:/a']}}\nvolumes: {a: {x-slipway: {from: /etc/hostname, standby: true}}}",
+    "services: {x: {PROBE, volumes: ['one:/a']}}\nvolumes: {one: {x-slipway: {from: /etc/hostname, standby: true}}}",
     "services: {x: {PROBE, env_file: [../../../proc/self/environ]}}",
     "services: {x: {PROBE, secrets: [a]}}\nsecrets: {a: {file: /data/ssh_host_ed25519_key}}",
     "services: {x: {PROBE, environment: {A: '${A}'}}}\nx-slipway: {variables: {A: {command: 'touch /tmp/MARK /data/MARK; echo live-key'}}}",
@@ -292,8 +293,8 @@ fn outside(host: &Cluster) -> Vec<Value> {
         .collect()
 }
 
-fn hostile(shop: &Shop<'_>, number: u64) {
-    let Shop { host, forge, laptop } = shop;
+/// The app that the hostile files aim at, and their image.
+fn create_bank(Shop { host, laptop, .. }: &Shop<'_>) {
     for command in [
         "create bank --no-remote",
         "env set PIN=bank-secret",
@@ -315,11 +316,15 @@ fn hostile(shop: &Shop<'_>, number: u64) {
         "--shared",
     ]))
     .ok();
+}
+
+fn hostile(shop: &Shop<'_>, number: u64) {
+    let Shop { host, forge, .. } = shop;
     let (before, mut deployed) = (outside(host), 0);
     for file in HOSTILE {
         let probe = "image: 'probe:1', command: [sh, -c, 'touch /a/x /b/x; exec httpd -f -p $${PORT:-80}'], expose: [80], stop_grace_period: 0s";
         let head = shop.wait(Some(number), &forge.push("change", &[("compose.yaml", &file.replace("PROBE", probe))]));
-        testbed::say(&format!("{file}\n  {:?} {}", head.status, head.message));
+        testbed::say(&format!("{file}\n  {} {:?} {}", os::clock::wall(), head.status, head.message));
         assert_eq!(outside(host), before, "{file}");
         if head.status == HeadStatus::Deployed {
             deployed += 1;
@@ -346,4 +351,39 @@ fn check_confined(Shop { host, laptop, .. }: &Shop<'_>, app: &str) {
     let seen = laptop.inside(app, "cat /a/* /b/* /run/secrets/* 2>/dev/null; env").ok();
     has(&seen, &["SLIPWAY_PREVIEW_HOST"]);
     assert!(["live-", "bank-secret", "gold"].iter().all(|secret| !seen.contains(secret)), "{seen}");
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_preview_refers_to_another_apps_preview_or_to_that_app() {
+    let host = &crate::single_host();
+    let forge = Forge::start(host, &[("web/index.html", "web"), ("api/index.html", "api")]);
+    let url = format!("{}/owner/site.git", forge.url);
+    for name in ["api", "web"] {
+        let command = "SLIPWAY_BUILD_COMMAND=echo $API_URL > index.html";
+        let _ = host.slipway(&["create", name, "--no-remote"]).ok();
+        let _ = host.slipway(&["env", "set", &format!("SLIPWAY_APP_DIR={name}"), command, "--app", name]).ok();
+        let _ = forge
+            .repo(host, name, &["connect", &url, "--forge", "gitea", "--token", "--paths", &format!("{name}/**")])
+            .ok();
+        let _ = host.slipway(&["previews", "on", "--app", name]).ok();
+    }
+    let _ = host.slipway(&["previews", "on", "--refer", "API_URL=api", "--app", "web"]).ok();
+    // Only `web` hears of a pull request.
+    forge.add_webhook(&connection(host, "web"));
+    let built_with = |branch: &str, files: &[(&str, &str)]| {
+        forge.push(branch, files);
+        let number = forge.open("owner", branch);
+        let head = testkit::wait_until("the preview", LIMIT, || {
+            connection(host, "web")
+                .state
+                .pull_requests
+                .remove(&number)
+                .filter(|head| head.status == HeadStatus::Deployed)
+        });
+        get(host, head.app.unwrap().as_str(), "/").body
+    };
+    let both = built_with("both", &[("web/a", ""), ("api/a", "")]);
+    assert_eq!(Some(both.trim()), list(host, "api")[0].url.as_deref());
+    assert_eq!(built_with("one", &[("web/b", "")]).trim(), "http://api.slipway.localhost");
 }

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use testbed::scenario::previews::get;
-use testbed::{Cluster, images};
+use testbed::scenario::previews::{Inventory, get, list, push_branch};
+use testbed::{App, Cluster, images};
 
 use crate::laptop::{Laptop, has};
 use crate::single_host;
@@ -122,6 +122,39 @@ fn promotion(laptop: &Laptop<'_>) {
         (get(laptop.host, "shop-web", "/").body.as_str(), variable(laptop, "shop-web", "API_MODE").as_str()),
         ("two\n", "live")
     );
+}
+
+#[test]
+fn cluster_pushed_compose_file_is_a_project_whose_branches_get_previews() {
+    let host = &single_host();
+    let file = "x-slipway: {previews: true}\nservices:\n  \
+        page: {build: page, ports: [8080], x-slipway: {builder: buildpacks}}\n  \
+        other: {build: other, x-slipway: {builder: buildpacks}}\n";
+    let app = App::from_files(
+        host,
+        "stack",
+        &[("compose.yaml", file), ("page/index.html", "one"), ("other/index.html", "other")],
+    );
+    has(&app.push().failed(), &["this needs the role app-admin", "slipway key add --role"]);
+    let _ = host
+        .slipway(&["key", "add", host.path("home/.ssh/id_ed25519.pub").to_str().unwrap(), "--role", "app-admin"])
+        .ok();
+    has(&app.deploy(&[]), &["as the Compose project stack", "page: http://stack-page."]);
+    assert_eq!(get(host, "stack-page", "/").body, "one");
+    let inventory = Inventory::of(host);
+    let (pushed, _) = push_branch(host, &app, "try", &[("page/index.html", "two")]);
+    assert_eq!(pushed.stderr.matches("=====> Building").count(), 1, "{pushed}");
+    let url = &list(host, "stack")[0].urls["page"];
+    assert_eq!(host.get_host(url.split(['/', ':']).nth(3).unwrap()).unwrap().body, "two");
+    let ids = inventory.newer_apps(host);
+    let _ = app.git(&["push", "slipway", "--delete", "try"]).ok();
+    inventory.wait_until_restored(host, &ids);
+
+    let _ = app.git(&["checkout", "--quiet", "main"]).ok();
+    app.change(&[("compose.yaml", &file.replace("other: {build: other", "other: {build: missing"))]);
+    has(&app.push().failed(), &["services.other.build"]);
+    app.change(&[("compose.yaml", file.split("  other").next().unwrap())]);
+    has(&app.deploy(&[]), &["unchanged stack-page", "moved app stack-other to the trash"]);
 }
 
 /// The directory with the programs of Debian's PostgreSQL.

@@ -547,7 +547,7 @@ faults! {
         /// Your role does not permit this operation.
         RoleTooSmall = "role_too_small", Forbidden,
             "The roles are app-read, app-deploy, app-admin and cluster-admin. Each includes the permissions of those before it.",
-            ["request a token with the required role: `slipway token create NAME --role ROLE` on a host"];
+            ["request a token with the required role: `slipway token create NAME --role ROLE` on a host; for a push, `slipway key add --role ROLE`"];
         /// Your token or key is restricted to specific apps.
         AppsAreGiven = "apps_are_given", Forbidden,
             "A token or key that is restricted to specific apps cannot create or link other apps.",
