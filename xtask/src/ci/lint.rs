@@ -1,4 +1,4 @@
-//! Lints for the files that are not Rust: shellcheck, ruff, mypy, ESLint, and the checks of Go's, Java's and PHP's compilers.
+//! Lints for the files that are not Rust: shellcheck, ruff, mypy, ESLint, luacheck, and the checks of Go's, Java's and PHP's compilers.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -42,7 +42,9 @@ pub(super) fn run() -> Result<()> {
     let peer = |name: &str| [format!("testbed/bench/router/differential/{name}")];
     lint("go", &["vet"], &peer("peer.go"))?;
     lint("javac", &["-Xlint:all", "-Werror", "-d", "target/javac"], &peer("Peer.java"))?;
-    lint("php", &["-l"], &peer("peer.php"))
+    lint("php", &["-l"], &peer("peer.php"))?;
+    let redis = ["--quiet", "--std=lua51", "--read-globals=redis", "--read-globals=ARGV", "--"];
+    lint("luacheck", &redis, &["controller/src/operations/compose/copy.lua".to_owned()])
 }
 
 /// The language of a file, by its extension or its first line.

@@ -15,8 +15,9 @@ use crate::records::ids::uuid_of;
 use crate::records::jobs::{self, template, view};
 use crate::records::state::Controller;
 
-/// Its arguments are the engine, the name of the variable with the resource's URL, and the server's command line.
+/// Its arguments are the engine, the name of the variable with the resource's URL, [`REDIS_PAGE`], and the server's command line.
 const SCRIPT: &str = include_str!("copy.sh");
+const REDIS_PAGE: &str = include_str!("copy.lua");
 
 fn uuid(member: &Member) -> Option<String> {
     Some(uuid_of(&format!("{}/copy", member.database().filter(|_| member.awaits_copy())?.1.id)))
@@ -55,7 +56,7 @@ pub(super) fn start(controller: &Controller, member: &Member) -> Result<(), ApiE
     let release = controller.release(release.id.as_str())?.value;
     let mut spec = template::command(&member.app, &release, &controller.artifacts(&release)?, kind);
     let variable = format!("{}_URL", alias.as_deref().unwrap_or(prefix));
-    spec.args.splice(0..0, ["/bin/sh", "-c", SCRIPT, "copy", engine, &variable].map(str::to_owned));
+    spec.args.splice(0..0, ["/bin/sh", "-c", SCRIPT, "copy", engine, &variable, REDIS_PAGE].map(str::to_owned));
     spec.process_type = ProcessType::parse("copy").expect("a literal that obeys the rule");
     let request = jobs::request(&uuid, spec);
     let txn = ONEOFFS.put_in(Txn::new().if_absent(&ONEOFFS.key(&[&uuid])), &[&uuid], &request);

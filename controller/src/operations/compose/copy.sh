@@ -1,6 +1,6 @@
 #!/bin/sh
 # Starts a database server, and copies its database to a managed resource.
-# Arguments: the engine, the variable with the resource's URL, and the server's command line.
+# Arguments: the engine, the variable with the resource's URL, the text of copy.lua, and the server's command line.
 set -eu
 
 # The value of a variable. An image may lack printenv.
@@ -10,7 +10,8 @@ variable() {
 
 engine=$1
 url=$(variable "$2")
-shift 2
+page=$3
+shift 3
 
 rest=${url#*://}
 login=${rest%%@*}
@@ -81,24 +82,61 @@ copy_mysql() {
         MYSQL_PWD=$to_password "$client" -h "$to_host" -P "$to_port" -u "$to_user" "$to_name"
 }
 
+# Whether the server responds, if only to ask for a password.
+redis_responds() {
+    case $("$client" ping 2>&1) in *PONG* | *NOAUTH*) ;; *) return 1 ;; esac
+}
+
+# Log in with a password from the server's command line, its configuration file or its variables.
+redis_login() {
+    known=$(variable REDISCLI_AUTH)
+    unset REDISCLI_AUTH
+    await redis_responds
+    [ "$("$client" ping)" != PONG ] || return 0
+    # shellcheck disable=SC2048 # the command line of a shell is one argument
+    given=$({ printf '%s\n' "$*"; for word in $*; do case $word in *.conf) cat "$word" ;; esac; done; } 2>/dev/null |
+        sed -nE "/^ *#/d; s/.*requirepass[ =]+(\"([^\"]*)\"|'([^']*)'|([^ ]*)).*/\2\3\4/p" | tail -n 1)
+    named=$(printf %s "$given" | sed -nE 's/^\$\{?([A-Za-z_][A-Za-z0-9_]*)\}?$/\1/p')
+    for REDISCLI_AUTH in "$given" "$(variable "${named:-REDIS_PASSWORD}")" "$known" "$(setting REDIS_PASSWORD VALKEY_PASSWORD)"; do
+        export REDISCLI_AUTH
+        case $("$client" ping 2>/dev/null) in
+        PONG) return ;;
+        LOADING*) await sh -c "[ \"\$('$client' ping)\" = PONG ]"; return ;;
+        esac
+    done
+    echo "the server's password is not in its command line, its configuration file or REDIS_PASSWORD" >&2
+    exit 1
+}
+
+# The commands that recreate the server's keys. A dump would not do, since an older version refuses it.
+redis_commands() {
+    printf 'AUTH %s %s\r\n' "${to_user:-default}" "$to_password"
+    "$client" info keyspace | sed -n 's/^db\([0-9]*\):keys=\([0-9]*\).*/\1 \2/p' | while read -r number keys; do
+        echo "copying $keys keys of database $number" >&2
+        printf 'SELECT %s\r\n' "$number"
+        cursor=0
+        while :; do
+            cursor=$("$client" -n "$number" --raw eval "$page" 0 "$cursor" | { read -r next; cat >&3; echo "$next"; })
+            case $cursor in
+            0) break ;;
+            '' | *[!0-9]*) echo "the keys were not read: $cursor" >&2; exit 1 ;;
+            esac
+        done 3>&1
+    done
+}
+
 copy_redis() {
     client=$(program redis-cli valkey-cli)
-    REDISCLI_AUTH=$(printf '%s\n' "$*" | sed -n "s/.*--requirepass[ =]*[\"']\{0,1\}\([^ \"']*\).*/\1/p")
-    [ -z "$REDISCLI_AUTH" ] || export REDISCLI_AUTH
-    await sh -c "[ \"\$('$client' ping)\" = PONG ]"
-    for number in $("$client" info keyspace | sed -n 's/^db\([0-9]*\):.*/\1/p'); do
-        refused=$({ "$client" -n "$number" --no-raw --scan || echo; } |
-            sed "s/.*/MIGRATE $to_host $to_port & $number 60000 COPY REPLACE AUTH2 ${to_user:-default} $to_password/" |
-            "$client" -n "$number" 2>&1 | sed '/^OK$/d;/^NOKEY$/d' | head -n 3)
-        [ -z "$refused" ] || { echo "$refused" >&2; exit 1; }
-    done
+    redis_login "$@"
+    { redis_commands || printf 'the dump has failed\r\n'; } |
+        (unset REDISCLI_AUTH; "$client" -h "$to_host" -p "$to_port" --pipe --pipe-timeout 0)
 }
 
 # The resource's own variables would lead the image's tools there.
 unset PGHOST PGPORT PGUSER PGPASSWORD PGDATABASE PGSSLMODE MYSQL_HOST MYSQL_PWD
 "$@" &
-server=$!
+server=$! status=0
 trap 'status=$?; kill "$server" 2>/dev/null && wait "$server" || :; exit $status' EXIT
 trap 'exit 143' TERM INT QUIT
-"copy_$engine"
+"copy_$engine" "$@"
 echo "the data is copied"
