@@ -41,6 +41,14 @@ impl Pipeline<'_> {
         self.state.pins.clone_from(&product.pins);
         defaults.extend(without_secrets(std::mem::take(&mut product.default_env)));
         defaults.remove("PORT");
+        let generated =
+            Vec::from_iter(defaults.iter().filter(|(_, value)| value.is_empty()).map(|(name, _)| name.as_str()));
+        if !generated.is_empty() && self.is_first() {
+            self.output.warn(&format!(
+                "each service with this code gets its own {}; to share a value, generate it under x-slipway.variables",
+                generated.join(", ")
+            ));
+        }
         let spec = ReleaseSpec {
             product: &product,
             changes: &Changes::default(),

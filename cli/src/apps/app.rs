@@ -158,6 +158,11 @@ pub(crate) fn delete(context: &Context, args: &Delete) -> Result<()> {
         "Deleted {} with {} routes{resources} and {} releases; {} jobs are stopping",
         app.name, gone.routes, gone.releases, gone.jobs
     ));
+    if let Some(project) = types::compose::home_of(&app).filter(|_| app.preview.is_none()) {
+        term::note(&format!(
+            "warning: it had the secrets of project {project}, whose services keep running; `slipway compose down --project-name {project}` stops them"
+        ));
+    }
     args.purge.explain(&controller, |entry| entry.id == gone.id);
     Ok(())
 }

@@ -75,6 +75,9 @@ fn cluster_project_file_has_secrets_references_drift_and_environments() {
     drift(laptop);
     stale_plan(laptop);
     promotion(laptop);
+    has(&laptop.said("delete shop --yes"), &["it had the secrets of project shop"]);
+    has(&laptop.sh("slipway compose up").failed(), &["is in the trash", "slipway undelete shop"]);
+    laptop.said("undelete shop");
     assert_eq!(variable(laptop, "shop-web", "SESSION"), session, "a generated secret has changed");
     assert_ne!(variable(laptop, "shop-staging-web", "SESSION"), session);
 
@@ -225,6 +228,55 @@ fn cluster_managed_postgres_gets_the_data_of_the_service_that_it_replaces() {
         before.lines().last().unwrap()
     );
     laptop.said("compose up --dry-run --exit-code");
+}
+
+/// The image has Debian's Redis. The keys are of every type, and more than one page of a scan.
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_managed_redis_gets_the_keys_of_a_server_with_a_password() {
+    let host = &single_host();
+    host.load_layers(&["redis"]);
+    let programs = images::programs(&["/usr/bin/redis-check-rdb", "/usr/bin/redis-cli"].map(Path::new));
+    let start =
+        "#!/bin/sh\nln -s /usr/bin/redis-check-rdb /tmp/redis-server\nexec /tmp/redis-server --dir /data \"$@\"";
+    let files = [images::file("bin/start", start), images::directory("data").owner(1000, 1000)];
+    let config = json!({ "Entrypoint": ["start"], "User": "app" });
+    images::write_layout(&host.path("redis"), &[images::busybox(), programs, files.into()], &config);
+    let _ = host.slipway(&["image", "import", host.path("redis").to_str().unwrap(), "--name", "redis:7"]).ok();
+    let laptop = &Laptop::new(host, "notes", "app-admin");
+    let file = "services:\n  cache: {image: 'redis:7', command: --requirepass old --appendonly yes, expose: [6379], \
+        volumes: ['data:/data']}\nvolumes: {data: {}}";
+    laptop.write("compose.yaml", file);
+    laptop.said("compose up");
+    let fill = r#"eval "for n = 1, 3000 do redis.call('set', n, n) redis.call('rpush', 'list', n) end" 0
+        set "\x00\r\n" "\xff" ex 9999
+        select 3
+        zadd scores 0.1 a -inf b
+        hset hash a b
+        sadd set a
+        xadd stream 1-1 a b
+        xadd stream 2-1 c d
+        xgroup create stream group 0
+        xreadgroup group group ann count 1 streams stream >"#;
+    let read = r#"dbsize
+        lrange list 0 -1
+        get "\x00\r\n"
+        expire "\x00\r\n" 9999 xx
+        select 3
+        zrange scores 0 -1 withscores
+        hgetall hash
+        smembers set
+        xrange stream - +
+        xpending stream group"#;
+    laptop.write("fill", fill);
+    laptop.write("read", read);
+    let job = &laptop.jobs("notes-cache")[0];
+    let old = format!("slipway exec --app notes-cache {job} -- redis-cli --no-auth-warning -a old --no-raw");
+    let _ = laptop.sh(&format!("{old} < fill")).ok();
+    let before = laptop.sh(&format!("{old} < read")).ok();
+    has(&before, &["(integer) 3002", r#""\xff""#, "ann"]);
+    has(&laptop.said("compose up --managed cache --yes"), &["gets a copy"]);
+    assert_eq!(laptop.sh("slipway redis cli --app notes-cache -- --no-raw < read").ok(), before);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use types::app::{App, Image, Map, ProcessSpec, Release};
 use types::compose::{DatastoreSettings, HOME, META_ENVIRONMENT};
 use types::preview::Preview;
 use types::provider::Resource;
-use types::{AppId, ArtifactId, HostId, ProcessType, ReleaseId, ResourceId, VolumeName};
+use types::{AppId, AppName, ArtifactId, HostId, ProcessType, ReleaseId, ResourceId, VolumeName};
 
 use super::items::Item;
 
@@ -69,6 +69,8 @@ pub struct Cluster {
     pub datastores: BTreeMap<ResourceId, DatastoreSettings>,
     /// Whether an app that is not the project's own has the project's name.
     pub is_name_taken: bool,
+    /// The project's own app, if it is in the trash while services remain.
+    pub deleted_home: Option<AppName>,
 }
 
 impl Cluster {

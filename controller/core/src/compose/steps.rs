@@ -11,7 +11,7 @@ use types::app::Map;
 use types::compose::{
     Builder, ComposeAction, ComposeChange, ComposeProject, HOME, META_ENVIRONMENT, META_EXTERNAL, META_HOSTS,
 };
-use types::{ApiError, AppName};
+use types::{ApiError, AppName, Code};
 
 use super::datastores::{Databases, databases};
 use super::items::{self, Item};
@@ -124,6 +124,12 @@ fn home(name: &str, resolved: &Resolved, cluster: &Cluster) -> Result<Option<Ser
     let (project, member) = (&resolved.project, cluster.home());
     if member.is_none() && !variables::needs_home(project) {
         return Ok(None);
+    }
+    if let Some(deleted) = cluster.deleted_home.as_ref().filter(|_| !resolved.secrets.generated.is_empty()) {
+        let message = format!("app {deleted} has the project's generated secrets, and is in the trash");
+        return Err(ApiError::new(Code::Conflict, message).hint(format!(
+            "`slipway undelete {deleted}` brings them back; after `slipway trash purge {deleted}` the services get new ones"
+        )));
     }
     let app = member.map_or_else(|| names::home_name(name, cluster), |home| Ok(home.app.name.clone()))?;
     let mut own = ServicePlan::new(HOME, app, member);

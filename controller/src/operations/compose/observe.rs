@@ -17,7 +17,7 @@ use crate::records::deployments;
 use crate::records::lookup::find_app_by_id;
 use crate::records::resources::{self, operation};
 use crate::records::state::Controller;
-use crate::records::{jobs, secrets};
+use crate::records::{jobs, secrets, trash};
 
 /// Whether a deployment or a resource operation of the app is in progress.
 pub(crate) fn is_busy(controller: &Controller, app: &App) -> Result<bool, ApiError> {
@@ -128,6 +128,11 @@ pub(crate) fn cluster(
         let is_meant = |app: &AppName| project.services.values().any(|spec| spec.settings.app.as_ref() == Some(app));
         if let Ok(usual) = compose::app_name(name, HOME) {
             cluster.is_name_taken = is_meant(&usual) || named(controller, &usual)?.is_some();
+        }
+        if count > 0 && compose::needs_home(project) && cluster.home().is_none_or(|home| home.stranger.is_some()) {
+            let is_home = |app: &App| is_member(name, app).is_some_and(|service| service == HOME);
+            let deleted = trash::select(store, |record| record.app.as_ref().is_some_and(|one| is_home(&one.app)))?;
+            cluster.deleted_home = deleted.into_iter().find_map(|row| Some(row.value.app?.app.name));
         }
         items::observe(controller, name, project, &mut cluster)?;
     }
