@@ -116,7 +116,7 @@ fn reset(context: &Context, controller: &Client, parent: &App, one: &PreviewSumm
         &(),
     )?;
     term::note(&format!(
-        "deleted the data of {0}; if this is interrupted, `slipway rebuild --commit {commit:.12} --app {0}` deploys it",
+        "deleted the data of {0}; if this is interrupted, `slipway rebuild {commit:.12} --app {0}` deploys it",
         app.name
     ));
     while let Some(preview) = controller.call(&endpoints::APP, &[app.id.as_str()], &())?.preview {
