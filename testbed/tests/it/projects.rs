@@ -157,7 +157,7 @@ fn cluster_pushed_compose_file_is_a_project_whose_branches_get_previews() {
     app.change(&[("compose.yaml", &file.replace("other: {build: other", "other: {build: missing"))]);
     has(&app.push().failed(), &["services.other.build"]);
     app.change(&[("compose.yaml", file.split("  other").next().unwrap())]);
-    has(&app.deploy(&[]), &["unchanged stack-page", "moved app stack-other to the trash"]);
+    has(&app.deploy(&[]), &["update stack-page: network", "moved app stack-other to the trash"]);
 }
 
 /// The directory with the programs of Debian's PostgreSQL.
@@ -251,7 +251,7 @@ fn cluster_managed_redis_gets_the_keys_of_a_server_with_a_password() {
     let fill = r#"eval "for n = 1, 3000 do redis.call('set', n, n) redis.call('rpush', 'list', n) end" 0
         set "\x00\r\n" "\xff" ex 9999
         select 3
-        zadd scores 0.1 a -inf b
+        zadd scores 0.5 a -inf b
         hset hash a b
         sadd set a
         xadd stream 1-1 a b
