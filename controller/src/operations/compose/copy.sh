@@ -42,6 +42,13 @@ program() {
     return 1
 }
 
+# Start the server, and stop it when this script ends.
+serve() {
+    "$@" &
+    server=$! status=0
+    trap 'status=$?; kill "$server" 2>/dev/null && wait "$server" || :; exit $status' EXIT
+}
+
 # Wait until a command reaches the server.
 await() {
     until "$@" >/dev/null 2>&1; do
@@ -58,6 +65,7 @@ copy_postgres() {
     name=$(setting POSTGRES_DB POSTGRESQL_DATABASE)
     dump=$(program pg_dump)
     client=$(program psql)
+    serve "$@"
     await pg_isready -h 127.0.0.1
     {
         PGPASSWORD=$(setting POSTGRES_PASSWORD POSTGRESQL_PASSWORD) "$dump" --no-owner --no-acl -h 127.0.0.1 \
@@ -73,6 +81,7 @@ copy_mysql() {
     [ -n "$name" ] || { echo "the service has no MYSQL_DATABASE, so its database is not known" >&2; exit 1; }
     dump=$(program mariadb-dump mysqldump)
     client=$(program mariadb mysql)
+    serve "$@"
     await env MYSQL_PWD="$password" "$client" -h 127.0.0.1 -u "${user:-root}" -e 'select 1'
     # shellcheck disable=SC2016 # the backticks are SQL's
     {
@@ -127,6 +136,7 @@ redis_commands() {
 
 copy_redis() {
     client=$(program redis-cli valkey-cli)
+    serve "$@"
     redis_login "$@"
     { redis_commands || printf 'the dump has failed\r\n'; } |
         (unset REDISCLI_AUTH; "$client" -h "$to_host" -p "$to_port" --pipe --pipe-timeout 0)
@@ -134,9 +144,6 @@ copy_redis() {
 
 # The resource's own variables would lead the image's tools there.
 unset PGHOST PGPORT PGUSER PGPASSWORD PGDATABASE PGSSLMODE MYSQL_HOST MYSQL_PWD
-"$@" &
-server=$! status=0
-trap 'status=$?; kill "$server" 2>/dev/null && wait "$server" || :; exit $status' EXIT
 trap 'exit 143' TERM INT QUIT
 "copy_$engine" "$@"
 echo "the data is copied"
