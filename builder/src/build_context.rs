@@ -167,7 +167,7 @@ impl<'a> BuildContext<'a> {
 
     /// A digest of the names, modes and contents of files.
     pub(crate) fn digest(&self, files: &Files) -> Result<String, ApiError> {
-        let mut hash = Hash(Sha256::new());
+        let mut hash = compose::client::Hasher(Sha256::new());
         self.write(files, 0, &mut hash).map_err(failed("read the source"))?;
         Ok(data_encoding::HEXLOWER.encode(&hash.0.finalize()))
     }
@@ -218,18 +218,5 @@ impl Tree for BuildContext<'_> {
         let mut names = self.archive.children(&directory)?;
         names.retain(|name| !self.hidden.contains(&directory.join(name)));
         Ok(names)
-    }
-}
-
-struct Hash(Sha256);
-
-impl Write for Hash {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.update(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }

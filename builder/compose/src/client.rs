@@ -23,7 +23,7 @@ use types::compose::{
 };
 use types::{ApiError, AppName, ArtifactId, Code, Fault, ReleaseId};
 
-pub use self::archive::Archive;
+pub use self::archive::{Archive, Hasher};
 pub use self::hints::build_hint;
 pub use self::mounts::first_files;
 pub use self::request::{Flags, Request};

@@ -157,7 +157,9 @@ fn finish(hash: Sha256) -> Digest {
     Digest::parse(&HEXLOWER.encode(&hash.finalize())).expect("64 hexadecimal digits are a digest")
 }
 
-struct Hasher(Sha256);
+/// A writer that keeps only the hash of its bytes.
+#[derive(Debug)]
+pub struct Hasher(pub Sha256);
 
 impl Write for Hasher {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
