@@ -220,7 +220,7 @@ pub struct Policy {
     /// Whether to connect to instances with cleartext HTTP/2, as gRPC requires.
     #[serde(skip_serializing_if = "is_usual")]
     pub h2c: bool,
-    /// The PROXY protocol version (1 or 2) used to pass the client's address to instances.
+    /// The PROXY protocol version (1 or 2) that passes the client's address to instances.
     #[serde(skip_serializing_if = "is_usual")]
     pub proxy_protocol: Option<u8>,
     /// The port of the instances that a TCP route connects to. Default: the service's port.

@@ -93,7 +93,7 @@ fn check_client(call: &Call, asked: &ComposeProject, cluster: &Cluster) -> Resul
     Ok(())
 }
 
-/// Whoever can deploy a preview administers its services, and a file that is applied to it has no other permission.
+/// The call with the permissions of a preview's file: `app-admin` for the preview's services, and no other.
 fn within(call: &Call, group: &App) -> Result<Call, ApiError> {
     let by = Principal { grant: Grant { role: Role::AppAdmin, apps: [group.id.clone()].into() }, ..call.by().clone() };
     let own = Call::on_behalf_of(by, &change::request(call));
