@@ -279,6 +279,8 @@ fn on_the_distribution(host: &Cluster, old: &Database) {
     let id = status.artifacts[0].as_str();
     let mut artifact = api::objects::ARTIFACTS.get(&store, &[id]).unwrap().unwrap().value;
     artifact.meta.insert(META_LAYERS.to_owned(), "run,postgres".to_owned());
+    // Debian's server has no pgvector.
+    artifact.meta.remove("pgvector");
     api::objects::ARTIFACTS.put(&store, &[id], &artifact, None).unwrap();
     let wanted = types::datastore::Datastore { postgres: PostgresSpec::default(), ..status.view.wanted };
     api::datastore::WANTED.put(&store, &[&old.id, api::datastore::WANTED_ID], &wanted, None).unwrap();
