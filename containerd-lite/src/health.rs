@@ -70,6 +70,7 @@ impl Health {
             unfit: self.state().unfit(),
             has_previews: true,
             has_failover: true,
+            has_users: true,
         };
         PRESENCE.put(&self.0.store, &[self.0.host.as_str()], &presence, Some(lease))?;
         *published = Some((presence, lease));

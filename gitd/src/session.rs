@@ -6,7 +6,7 @@ use builder::{BuildLock, Context, Output};
 use rpc::Client;
 use stdx::Instant;
 use types::access::Role;
-use types::app::Release;
+use types::app::{App, Release};
 use types::{ApiError, AppName, Code};
 
 use crate::core::command::{Command, Verb};
@@ -21,7 +21,14 @@ pub(crate) struct Session<'a> {
     /// When the client connected.
     pub(crate) began: Instant,
     pub(crate) verb: Verb,
+    role: Option<Role>,
     _ticket: Ticket,
+}
+
+fn may_not_deploy(user: &str, app: &App) -> ApiError {
+    let name = &app.name;
+    ApiError::new(Code::Forbidden, format!("{user} may read app {name} but not deploy to it"))
+        .hint(format!("this requires a key or token with --role app-deploy --for {name}"))
 }
 
 impl<'a> Session<'a> {
@@ -40,10 +47,9 @@ impl<'a> Session<'a> {
                     .hint(format!("create it with `slipway create {name}`, or check `git remote -v`")),
                 false => error.into(),
             })?;
-        if *verb == Verb::ReceivePack && (app.is_system() || !who.grant.allows(Role::AppDeploy, &app)) {
-            let text = format!("{} may read app {name} but not deploy to it", who.name);
-            return Err(ApiError::new(Code::Forbidden, text)
-                .hint(format!("this requires a key or token with --role app-deploy --for {name}")));
+        let role = who.grant.role_for(&app).filter(|_| !app.is_system());
+        if *verb == Verb::ReceivePack && role < Some(Role::AppPreview) {
+            return Err(may_not_deploy(&who.name, &app));
         }
         // The quota is per app, since a user can create any number of keys and tokens.
         let ticket = receiver.sessions.admit(app.id.to_string()).ok_or_else(|| {
@@ -57,7 +63,7 @@ impl<'a> Session<'a> {
             user_controller: controller,
             cancel: Cancel::default(),
         };
-        Ok(Session { receiver, context, began, verb: *verb, _ticket: ticket })
+        Ok(Session { receiver, context, began, verb: *verb, role, _ticket: ticket })
     }
 
     /// A session of the same client for another app.
@@ -72,8 +78,15 @@ impl<'a> Session<'a> {
         self.context.app.meta.get(builder::BRANCH_KEY).map(String::as_str)
     }
 
-    /// Takes the app's build lock, after the previous receiver has exited.
+    /// Takes the app's build lock, after the previous receiver has exited. Every change of the app's code or repository begins here.
     pub(crate) fn lock(&self, output: &Output<'_>) -> Result<BuildLock<'a>, ApiError> {
+        if self.role < Some(Role::AppDeploy) {
+            let Context { user, app, .. } = &self.context;
+            return Err(may_not_deploy(user, app).hint(match app.previews {
+                Some(_) => "the role app-preview pushes other branches: git push slipway HEAD:BRANCH",
+                None => "the role app-preview needs previews, which an admin turns on with `slipway previews on`",
+            }));
+        }
         takeover::wait(self.receiver, &self.context.cancel, output)?;
         self.context.lock(output)
     }

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     fn grant(role: Role, apps: &[&str]) -> Grant {
-        Grant { role, apps: apps.iter().map(|id| id.parse().unwrap()).collect() }
+        Grant::new(role, apps.iter().map(|id| id.parse().unwrap()))
     }
 
     #[test]

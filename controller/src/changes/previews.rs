@@ -8,6 +8,7 @@ use api::cell::PRESENCE;
 use api::controller::{Deleted, NewPreview, Repository};
 use api::objects::{CONNECTIONS, REPOSITORIES};
 use controller_core::preview as core;
+use types::access::Role;
 use types::app::App;
 use types::datastore::Status;
 use types::preview::{Preview, PreviewPhase, PreviewSettings};
@@ -16,6 +17,7 @@ use types::{ApiError, AppId, AppName, Fault};
 use crate::changes::{apps as app_changes, trash};
 use crate::records::apps::{self, names, services};
 use crate::records::change::{By, Change};
+use crate::records::cluster::hosts;
 use crate::records::jobs::template::service_name;
 use crate::records::previews;
 use crate::records::state::Controller;
@@ -39,14 +41,48 @@ pub(crate) fn check_hosts(controller: &Controller) -> Result<(), ApiError> {
     })
 }
 
+/// Whether the caller has only the role `app-preview` for the parent.
+fn is_restricted(by: By<'_>, parent: &App) -> bool {
+    matches!(by, By::Call(call) if !call.by().grant.allows(Role::AppDeploy, parent))
+}
+
+/// Refuse the role `app-preview` a preview that another role has created, and that may therefore have secrets and real data.
+pub(crate) fn check_access(by: By<'_>, parent: &App, preview: &Preview) -> Result<(), ApiError> {
+    if preview.is_restricted || !is_restricted(by, parent) {
+        return Ok(());
+    }
+    let text = format!("the preview of {} was created with a higher role than app-preview", preview.label());
+    Err(Fault::RoleTooSmall.error(text).hint("push to a branch of another name"))
+}
+
 /// The preview of a branch or a pull request. It is created if it is missing, and replaces one that has failed.
 pub(crate) fn open(controller: &Controller, by: By<'_>, parent: &AppId, new: &NewPreview) -> Result<App, ApiError> {
+    open_as(controller, by, parent, new, None)
+}
+
+/// The same for a preview that takes the place of `replaced`. It is restricted if that one was.
+fn open_as(
+    controller: &Controller,
+    by: By<'_>,
+    parent: &AppId,
+    new: &NewPreview,
+    replaced: Option<&Preview>,
+) -> Result<App, ApiError> {
+    let owner = controller.app(parent.as_str())?.value;
+    let is_restricted = is_restricted(by, &owner) || replaced.is_some_and(|preview| preview.is_restricted);
+    if is_restricted {
+        hosts::need_users(&controller.store, "the role app-preview")?;
+        if new.pull_request.is_some() {
+            return Err(Fault::RoleTooSmall.error("the preview of a pull request needs the role app-deploy"));
+        }
+    }
     core::check_branch(&new.branch)?;
     check_hosts(controller)?;
     let is_same = |preview: &Preview| {
         preview.pull_request == new.pull_request && (new.pull_request.is_some() || preview.branch == new.branch)
     };
     for (app, preview) in previews::of_app(&controller.store, parent)?.iter().filter(|(_, one)| is_same(one)) {
+        check_access(by, &owner, preview)?;
         if preview.phase == PreviewPhase::Failed
             || preview.is_untrusted != new.is_untrusted
             || has_failed_copy(controller, app)?
@@ -63,6 +99,7 @@ pub(crate) fn open(controller: &Controller, by: By<'_>, parent: &AppId, new: &Ne
         let all = previews::of_app(&controller.store, &parent.id)?;
         let now_ms = os::clock::wall().unix_millis();
         if let Some((app, preview)) = all.iter().find(|(_, preview)| is_same(preview)).cloned() {
+            check_access(by, &parent, &preview)?;
             let app = previews::with(app, Preview { pushed_ms: now_ms, ..preview });
             return Ok((previews::put(Change::new(), &app), app));
         }
@@ -72,7 +109,7 @@ pub(crate) fn open(controller: &Controller, by: By<'_>, parent: &AppId, new: &Ne
             return Err(error
                 .hint("end one with `slipway previews end BRANCH`, or allow more with `slipway previews on --max N`"));
         }
-        create(controller, &parent, new, now_ms)
+        create(controller, &parent, (new, is_restricted), now_ms)
     })?;
     Ok(app)
 }
@@ -85,8 +122,15 @@ fn has_failed_copy(controller: &Controller, app: &App) -> Result<bool, ApiError>
     }))
 }
 
-fn create(controller: &Controller, parent: &App, new: &NewPreview, now_ms: u64) -> Result<(Change, App), ApiError> {
-    let settings = core::settings_of(settings(parent)?, new.is_untrusted);
+fn create(
+    controller: &Controller,
+    parent: &App,
+    (new, is_restricted): (&NewPreview, bool),
+    now_ms: u64,
+) -> Result<(Change, App), ApiError> {
+    let mut settings = core::settings_of(settings(parent)?, new.is_untrusted);
+    let withheld = settings.source.take_if(|_| is_restricted && settings.scrub.is_empty());
+    let note = "its data starts empty, because the role app-preview gets a copy only if a scrub command is set";
     let zone = route::zone(controller, parent, &settings)?;
     let name = free_name(controller, parent, new, &zone)?;
     let mut preview = Preview {
@@ -94,10 +138,11 @@ fn create(controller: &Controller, parent: &App, new: &NewPreview, now_ms: u64) 
         branch: new.branch.clone(),
         pull_request: new.pull_request,
         is_untrusted: new.is_untrusted,
+        is_restricted,
         host: format!("{name}.{zone}"),
         settings,
         phase: PreviewPhase::Preparing,
-        notes: Vec::new(),
+        notes: Vec::from_iter(withheld.map(|_| note.to_owned())),
         pushed_ms: now_ms,
         used_ms: now_ms,
         sleep: None,
@@ -112,9 +157,9 @@ fn create(controller: &Controller, parent: &App, new: &NewPreview, now_ms: u64) 
         Some(_) => app.meta = controller_core::compose::membership(app.name.as_str(), types::compose::HOME, &app.name),
         None => change = route::add(controller, change, parent, &app, &mut preview)?,
     }
+    let repository = repository(controller, parent, &preview)?;
     let app = previews::with(app, preview);
     let change = services::claim(&controller.store, apps::add_to(change, &app), &app, service_name(&app, "web"))?;
-    let repository = repository(controller, parent, new.is_untrusted)?;
     log::info!(app:% = app.name, parent:% = parent.name; "preview created");
     Ok((change.with(|txn| REPOSITORIES.put_in(txn, &[app.id.as_str()], &repository)), app))
 }
@@ -135,12 +180,16 @@ fn free_name(controller: &Controller, parent: &App, new: &NewPreview, zone: &str
     Err(Fault::NameTaken.error("other apps have every name that this preview could get").hint("rename the branch"))
 }
 
-/// A new preview's repository. It shares the parent's packs, and its caches unless the code is untrusted.
-fn repository(controller: &Controller, parent: &App, is_untrusted: bool) -> Result<Repository, ApiError> {
+/// A new preview's repository. It shares the parent's packs, and its caches if it may.
+fn repository(controller: &Controller, parent: &App, preview: &Preview) -> Result<Repository, ApiError> {
     let parents = REPOSITORIES.get(&controller.store, &[parent.id.as_str()])?.map(|row| row.value).unwrap_or_default();
     let mut own = Repository { version: 0, refs: [].into(), built: None, ..parents };
     own.cache.iter_mut().for_each(|cache| cache.hosts.clear());
-    Ok(if is_untrusted { Repository { cache: None, steps: Vec::new(), pins: [].into(), ..own } } else { own })
+    Ok(if preview.shares_builds() {
+        own
+    } else {
+        Repository { cache: None, steps: Vec::new(), pins: [].into(), ..own }
+    })
 }
 
 /// Replace a preview with a new one that has its commits, and so can build them again.
@@ -148,7 +197,8 @@ pub(crate) fn reset(controller: &Controller, by: By<'_>, app: &App, preview: &Pr
     let old = REPOSITORIES.get(&controller.store, &[app.id.as_str()])?.map(|row| row.value).unwrap_or_default();
     end(controller, by, app, "it is reset")?;
     let Preview { branch, pull_request, is_untrusted, .. } = preview.clone();
-    let new = open(controller, by, &preview.parent, &NewPreview { branch, pull_request, is_untrusted })?;
+    let new =
+        open_as(controller, by, &preview.parent, &NewPreview { branch, pull_request, is_untrusted }, Some(preview))?;
     controller.writer.commit(By::Platform, || {
         let id = [new.id.as_str()];
         let own = REPOSITORIES

@@ -69,7 +69,7 @@ pub(crate) fn check_all(controller: &Controller, by: &Principal, resource: &Reso
 /// The resource that the path names. The caller needs the role in one of its apps, or in all of them if it is `app-admin`.
 pub(crate) fn allowed(controller: &Controller, call: &Call, role: Role) -> Result<Resource, ApiError> {
     let resource = find(controller, call)?.1.value;
-    if role > call.by().grant.role || role == Role::AppAdmin {
+    if role == Role::AppAdmin || !permissions::may_shared(controller, &call.by().grant, role, &resource.apps)? {
         check_all(controller, call.by(), &resource)?;
     }
     if let (true, [user, ..]) = (role > Role::AppRead, resource.apps.as_slice())

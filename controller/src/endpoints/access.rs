@@ -45,7 +45,7 @@ pub(crate) fn inside(controller: &Controller, needs: Needs, call: &Call) -> Resu
     if let Some(app) = call.header(FOR_APP) {
         let app: types::AppId = app.parse().map_err(|_| ApiError::invalid(FOR_APP, "is not the id of an app"))?;
         let grant = match call.header(AS_CONNECTOR) {
-            None => Grant { role: Role::AppDeploy, apps: [app].into() },
+            None => Grant::new(Role::AppDeploy, [app]),
             Some(_) => {
                 let connector =
                     CONNECTIONS.get(&controller.store, &[app.as_str()])?.and_then(|row| row.value.connector);
@@ -58,7 +58,7 @@ pub(crate) fn inside(controller: &Controller, needs: Needs, call: &Call) -> Resu
                     .grant
             }
         };
-        return admit(controller, Principal { name: "repository".to_owned(), grant, ends_ms: 0 }, needs, call);
+        return admit(controller, Principal::new("repository", grant), needs, call);
     }
     let Some(id) = call.header(FOR_KEY) else {
         let said = call.header(BY).map(|name| name.chars().filter(|c| !c.is_control()).take(NAME_CHARS_MAX).collect());
@@ -69,19 +69,17 @@ pub(crate) fn inside(controller: &Controller, needs: Needs, call: &Call) -> Resu
     note_use(controller, &key.id);
     let name = if key.comment.is_empty() { &key.fingerprint } else { &key.comment };
     let end = key.expires_at.as_deref().and_then(WallTime::parse);
-    let principal =
-        Principal { name: format!("key {name}"), grant: key.grant, ends_ms: end.map_or(0, WallTime::unix_millis) };
+    let principal = Principal {
+        ends_ms: end.map_or(0, WallTime::unix_millis),
+        ..Principal::new(&format!("key {name}"), key.grant.clone())
+    };
     admit(controller, principal, needs, call)
 }
 
 /// Identify a caller on the external socket.
 pub(crate) fn outside(controller: &Controller, needs: Needs, call: &Call) -> Result<Principal, ApiError> {
     if needs == Needs::Nothing {
-        return Ok(Principal {
-            name: "a stranger".to_owned(),
-            grant: Grant { role: Role::AppRead, ..Grant::default() },
-            ends_ms: 0,
-        });
+        return Ok(Principal::new("a stranger", Grant::nothing()));
     }
     let secret = secret_of(call).ok_or_else(|| {
         Fault::TokenMissing.error("a token is required").hint(
@@ -97,7 +95,7 @@ pub(crate) fn outside(controller: &Controller, needs: Needs, call: &Call) -> Res
     }
     let TokenRecord { token, expires_ms, .. } = known(controller, &secret)?;
     note_use(controller, &token.id);
-    let principal = Principal { name: format!("token {}", token.name), grant: token.grant, ends_ms: expires_ms };
+    let principal = Principal { ends_ms: expires_ms, ..Principal::new(&format!("token {}", token.name), token.grant) };
     admit(controller, principal, needs, call)
 }
 
@@ -149,22 +147,30 @@ fn known(controller: &Controller, secret: &str) -> Result<TokenRecord, ApiError>
 }
 
 /// Reject a caller without the permission that an endpoint requires.
+///
+/// The caller keeps only the roles that are enough for the endpoint. A handler can therefore rely on that role for every app that the
+/// caller sees, although a user may have several roles.
 pub(crate) fn admit(controller: &Controller, by: Principal, needs: Needs, call: &Call) -> Result<Principal, ApiError> {
-    let admitted = match needs {
-        Needs::Nothing => Ok(()),
+    let admitted = || match needs {
+        Needs::Nothing => Ok(by.grant.clone()),
         _ if by.grant.is_metrics() && call.path() != METRICS.path => {
             let error =
                 Fault::RoleTooSmall.error(format!("{} is a metrics token, which can only read /metrics", by.name));
             Err(error.hint("`slipway token create NAME --role ROLE` creates a token for other requests"))
         }
-        Needs::Some(role) => permissions::has_role(&by, role),
-        Needs::Cluster => permissions::has_role(&by, Role::ClusterAdmin),
+        Needs::Some(role) => {
+            let grant = permissions::narrowed(&controller.store, &by.grant, role)?;
+            if grant.role >= role { Ok(grant) } else { Err(permissions::too_little(&by, role, "this")) }
+        }
+        Needs::Cluster => permissions::has_role(&by, Role::ClusterAdmin).map(|()| by.grant.clone()),
         Needs::App(role) => {
-            controller.app(call.param(0)).and_then(|row| permissions::check(&by, role, &row.value, call.param(0)))
+            let app = controller.app(call.param(0))?.value;
+            permissions::check(&by, role, &app, call.param(0))?;
+            Ok(permissions::narrowed_at(&by.grant, role, &app))
         }
     };
-    match admitted {
-        Ok(()) => Ok(by),
+    match admitted() {
+        Ok(grant) => Ok(Principal { grant, ..by }),
         Err(error) => {
             if error.code == Code::Forbidden {
                 records::audit::refused(controller, &by, call, &error);

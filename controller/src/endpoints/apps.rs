@@ -5,8 +5,6 @@ pub(crate) mod links;
 pub(crate) mod rename;
 pub(crate) mod summaries;
 
-use std::collections::BTreeSet;
-
 use api::controller::{Deleted, MetaUpdate, NewApp};
 use api::objects::{APP_NAMES, SERVICES};
 use controller_core::{names, retention, validate};
@@ -154,7 +152,7 @@ pub(crate) fn check_meta(meta: Option<&Map>, app: Option<&App>) -> Result<(), Ap
 fn check_compose_meta(call: &Call, meta: &Map, app: &App) -> Result<(), ApiError> {
     let by = call.by();
     let is_changed = |key: &&String| key.starts_with(META_PREFIX) && meta.get(*key) != app.meta.get(*key);
-    let is_allowed = by.grant.includes(&Grant { role: Role::AppAdmin, apps: BTreeSet::new() });
+    let is_allowed = by.grant.includes(&Grant::new(Role::AppAdmin, []));
     let Some(key) = meta.keys().chain(app.meta.keys()).find(is_changed).filter(|_| !is_allowed) else { return Ok(()) };
     let text = format!("changing meta.{key} needs the role app-admin for all apps, which {} does not have", by.name);
     Err(Fault::RoleTooSmall.error(text).hint("send those keys back unchanged; `slipway compose up` maintains them"))

@@ -9,7 +9,7 @@ use api::receiver;
 use appspec::next_release::META_COMMIT;
 use rpc_server::Service;
 use rpc_server::serve::Call;
-use types::access::{Grant, Principal, Role};
+use types::access::{Grant, Origin, Principal, Role};
 use types::app::App;
 use types::{ApiError, Code, Fault};
 
@@ -137,16 +137,15 @@ fn connector(
     if types::compose::home_of(app).is_none() && release.is_some_and(|row| !row.value.artifacts.is_empty()) {
         return Ok(None);
     }
-    let Principal { name, grant, ends_ms } = call.by().clone();
-    let grant =
-        Grant { role: Role::AppAdmin, apps: if grant.role == Role::ClusterAdmin { [].into() } else { grant.apps } };
+    let Principal { name, grant, ends_ms, origin } = call.by().clone();
+    let grant = grant.capped(Role::AppAdmin);
     Ok(match old.map(|old| old.connector.clone()) {
-        None => Some(Connector { name, grant, ends_ms }),
+        None => Some(Connector { name, grant, ends_ms, origin: Origin { is_person: false, ..origin } }),
         Some(Some(old)) if !grant.includes(&old.grant) => {
             let apps = if old.grant.apps.is_empty() { grant.apps } else { &grant.apps & &old.grant.apps };
             // No apps would mean all.
             let apps = apps.into_iter().chain([app.id.clone()]).collect();
-            Some(Connector { name, grant: Grant { apps, ..old.grant }, ends_ms: old.ends_ms })
+            Some(Connector { name, grant: Grant { apps, ..old.grant }, ..old })
         }
         Some(old) => old,
     })

@@ -2,19 +2,23 @@
 
 pub(crate) mod feeds;
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
 use api::controller::Event;
 use api::objects::EVENTS;
 use rpc_server::serve::{Call, Exchange};
+use store_client::StoreClient;
 use store_client::scan::PAGE_BYTES;
 use types::access::{Grant, Role};
-use types::{ApiError, Code};
+use types::{ApiError, AppId, Code};
 
 use crate::records::change::{self, event_key};
 use crate::records::deployments;
 use crate::records::events::{Cursor, EncodedEvent, LOOK};
+use crate::records::lookup::find_app_by_id;
 use crate::records::permissions::{self, Owner};
 use crate::records::state::Controller;
 
@@ -24,6 +28,9 @@ pub(crate) const COMMENT: &str = ":\n";
 /// A periodic comment keeps a stream alive and detects a disconnected client.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(15);
 
+/// The apps that one stream remembers as hidden from its caller.
+const KNOWN_APPS_MAX: usize = 4_096;
+
 /// The events that a request selects.
 #[derive(Debug, Default)]
 struct Filter {
@@ -32,6 +39,8 @@ struct Filter {
     object: Option<String>,
     /// The apps that the caller may see; `None` means all.
     grant: Option<Grant>,
+    /// The store, and whether each app that the grant does not name is a preview that it covers.
+    previews: Option<(StoreClient, RefCell<BTreeMap<AppId, bool>>)>,
 }
 
 impl Filter {
@@ -42,13 +51,27 @@ impl Filter {
         let types = call.query("object_types").unwrap_or("").split(',').filter(|text| !text.is_empty());
         let object = call.query("object_id").filter(|text| !text.is_empty()).map(str::to_owned);
         let grant = Some(&call.by().grant).filter(|grant| grant.role < Role::ClusterAdmin).cloned();
-        Filter { app, types: types.map(str::to_owned).collect(), object, grant }
+        let previews = Some((controller.store.clone(), RefCell::default()));
+        Filter { app, types: types.map(str::to_owned).collect(), object, grant, previews }
     }
 
     /// An app may be gone by now: its events are still for those who were let in to it by its id.
     fn may_see(&self, event: &Event) -> bool {
         let Some(grant) = &self.grant else { return true };
-        permissions::may(grant, Role::AppRead, event.app.as_ref().map_or(Owner::Cluster, Owner::Id))
+        if permissions::may(grant, Role::AppRead, event.app.as_ref().map_or(Owner::Cluster, Owner::Id)) {
+            return true;
+        }
+        let Some((id, (store, known))) = event.app.as_ref().zip(self.previews.as_ref()) else { return false };
+        if let Some(is_covered) = known.borrow().get(id) {
+            return *is_covered;
+        }
+        let Ok(app) = find_app_by_id(store, id) else { return false };
+        let is_covered = app.is_some_and(|row| grant.allows(Role::AppRead, &row.value));
+        let mut known = known.borrow_mut();
+        if known.len() == KNOWN_APPS_MAX {
+            known.retain(|_, is_covered| *is_covered);
+        }
+        *known.entry(id.clone()).or_insert(is_covered)
     }
 
     /// Whether states of jobs are among them. All of a large cluster's at once are asked for by their type alone.

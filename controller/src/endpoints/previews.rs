@@ -255,9 +255,12 @@ fn announce(controller: &Controller, parent: &App) -> Result<(), ApiError> {
 /// The preview that the path names.
 fn find(controller: &Controller, call: &Call) -> Result<(App, Preview), ApiError> {
     let name = call.param(1);
-    let mut all = previews::of_app(&controller.store, &controller.app(call.param(0))?.value.id)?.into_iter();
+    let parent = controller.app(call.param(0))?.value;
+    let mut all = previews::of_app(&controller.store, &parent.id)?.into_iter();
     let found = all.find(|(app, _)| app.name.as_str() == name || app.id.as_str() == name);
-    found.ok_or_else(|| ApiError::not_found("preview", name).hint("`slipway previews` lists them"))
+    let found = found.ok_or_else(|| ApiError::not_found("preview", name).hint("`slipway previews` lists them"))?;
+    changes::check_access(call.into(), &parent, &found.1)?;
+    Ok(found)
 }
 
 fn end(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {

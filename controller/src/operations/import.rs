@@ -82,7 +82,7 @@ impl Operation for Import {
             None if os::clock::now().since(self.since) <= IMPORT_SILENCE_MAX => return Ok(IMPORT_HEARTBEAT),
             _ => {
                 // The caller is only named in the audit log, so it needs no permissions.
-                let principal = Principal { name: record.created_by.clone(), grant: Grant::default(), ends_ms: 0 };
+                let principal = Principal::new(&record.created_by, Grant::default());
                 let caller = Caller { principal, request: record.request.clone() };
                 imports::roll_back(controller, By::Caller(&caller), &row.id, &record.app)?;
             }

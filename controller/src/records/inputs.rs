@@ -24,13 +24,14 @@ const PART_BYTES: usize = 256 * 1024;
 const OWNER: &str = "operation-inputs";
 
 pub(crate) fn author(call: &Call) -> Author {
-    let Principal { name, grant, ends_ms } = call.by().clone();
-    Author { name, grant, ends_ms, request: change::request(call) }
+    let Principal { name, grant, ends_ms, origin } = call.by().clone();
+    Author { name, grant, ends_ms, origin, request: change::request(call) }
 }
 
 /// The call with which an operation uses the handlers of endpoints, so that they apply its author's permissions.
 pub(crate) fn call(author: &Author, params: &[&str]) -> Result<Call, ApiError> {
-    let by = Principal { name: author.name.clone(), grant: author.grant.clone(), ends_ms: author.ends_ms };
+    let Author { name, grant, ends_ms, origin, .. } = author.clone();
+    let by = Principal { name, grant, ends_ms, origin };
     let call = Call::on_behalf_of(by, &author.request);
     Ok(call.ok_or_else(|| ApiError::invalid("the operation's request", "is damaged"))?.with_params(params))
 }

@@ -6,8 +6,7 @@ use api::indexes::PREVIEWS;
 use api::objects::APPS;
 use stdx::IntoTree as _;
 use store_client::StoreClient;
-use store_client::table::Row;
-use types::access::{Grant, Principal, Role};
+use types::access::{Grant, Guarded as _, Principal, Role};
 use types::app::App;
 use types::{ApiError, AppId, Fault};
 
@@ -43,9 +42,7 @@ pub(crate) fn may(grant: &Grant, role: Role, owner: Owner<'_>) -> bool {
         Owner::App(app) => grant.allows(role, app),
         Owner::Apps(apps) if role >= Role::AppAdmin => apps.iter().all(|app| grant.allows(role, *app)),
         Owner::Apps(apps) => apps.iter().any(|app| grant.allows(role, *app)),
-        Owner::Id(_) if role > grant.role => false,
-        Owner::Id(id) if grant.apps.is_empty() => !system::is_system_id(id),
-        Owner::Id(id) => grant.apps.contains(id),
+        Owner::Id(id) => !system::is_system_id(id) && grant.role_for_id(id) >= Some(role),
     }
 }
 
@@ -75,18 +72,55 @@ pub(crate) fn need_cluster_admin(by: &Principal, what: &str) -> Result<(), ApiEr
     if by.grant.role == Role::ClusterAdmin { Ok(()) } else { Err(too_little(by, Role::ClusterAdmin, what)) }
 }
 
-fn too_little(by: &Principal, role: Role, what: &str) -> ApiError {
-    Fault::RoleTooSmall.error(format!("{what} needs the role {role}, and {} has {}", by.name, by.grant.role))
+pub(crate) fn too_little(by: &Principal, role: Role, what: &str) -> ApiError {
+    lacking(by, by.grant.role, role, what)
+}
+
+fn lacking(by: &Principal, own: Role, role: Role, what: &str) -> ApiError {
+    Fault::RoleTooSmall.error(format!("{what} needs the role {role}, and {} has {own}", by.name))
+}
+
+/// The part of a grant that has at least `role`, including the previews that a lower role administers.
+pub(crate) fn narrowed(store: &StoreClient, grant: &Grant, role: Role) -> Result<Grant, ApiError> {
+    if !grant.parts().any(|(own, _)| (Role::AppPreview..role).contains(&own)) {
+        return Ok(if grant.lower_roles.is_empty() { grant.clone() } else { grant.at_least(role) });
+    }
+    let administered = |app: App| {
+        (app.is_restricted() && grant.allows(Role::AppAdmin, &app)).then(|| Grant::new(Role::AppAdmin, [app.id]))
+    };
+    let previews = match grant.named_apps() {
+        Some(apps) => previews_of(store, &apps)?.into_iter().filter_map(administered).collect(),
+        None => APPS.select(store, |row| administered(row.value))?,
+    };
+    Ok(Grant::union(previews.into_iter().chain([grant.at_least(role)])))
+}
+
+/// The same for a request about one app that the grant allows. It reads nothing, and has no other preview.
+pub(crate) fn narrowed_at(grant: &Grant, role: Role, app: &App) -> Grant {
+    let own = app.preview.as_ref().filter(|_| app.is_restricted() && grant.allows(Role::AppAdmin, app));
+    let own = own.map(|preview| Grant::new(Role::AppAdmin, [preview.group.as_ref().unwrap_or(&app.id).clone()]));
+    Grant::union(own.into_iter().chain([grant.at_least(role)]))
+}
+
+fn previews_of(store: &StoreClient, apps: &BTreeSet<AppId>) -> Result<Vec<App>, ApiError> {
+    let rows = Lookup::new(store, &APPS, &PREVIEWS)?.rows(&Vec::from_iter(apps.iter().map(AppId::as_str)))?;
+    Ok(rows.into_iter().map(|row| row.value).collect())
+}
+
+/// A grant that also names the previews of its apps, for comparisons by id.
+pub(crate) fn with_previews(store: &StoreClient, grant: &Grant) -> Result<Grant, ApiError> {
+    let named = grant.parts().flat_map(|(_, apps)| apps).cloned().into_set();
+    let previews = previews_of(store, &named)?.into_iter();
+    let previews = previews.filter_map(|app| Some(Grant::new(grant.role_for(&app)?, [app.id])));
+    Ok(Grant::union(previews.chain([grant.clone()])))
 }
 
 /// Reject a caller without that role for an app. One that may not see the app gets "not found" for `asked`, the name in its request.
 pub(crate) fn check(by: &Principal, role: Role, app: &App, asked: &str) -> Result<(), ApiError> {
-    if may(&by.grant, role, Owner::App(app)) {
-        return Ok(());
-    }
-    match may(&by.grant, Role::AppRead, Owner::App(app)) {
-        true => Err(too_little(by, role, &format!("this request for app {}", app.name))),
-        false => Err(no_such_app(asked)),
+    match by.grant.role_for(app) {
+        Some(own) if own >= role => Ok(()),
+        Some(own) => Err(lacking(by, own, role, &format!("this request for app {}", app.name))),
+        None => Err(no_such_app(asked)),
     }
 }
 
@@ -104,16 +138,15 @@ pub(crate) fn apps_of<T>(
     grant: &Grant,
     mut pick: impl FnMut(App) -> Option<T>,
 ) -> Result<Vec<T>, ApiError> {
-    let mut seen = |row: Row<App>| grant.allows(Role::AppRead, &row.value).then(|| pick(row.value))?;
-    if grant.apps.is_empty() || grant.role == Role::ClusterAdmin {
-        return Ok(APPS.select(store, seen)?);
-    }
+    let mut seen = |app: App| grant.allows(Role::AppRead, &app).then(|| pick(app))?;
+    let Some(apps) = grant.named_apps().filter(|_| grant.role < Role::ClusterAdmin) else {
+        return Ok(APPS.select(store, |row| seen(row.value))?);
+    };
     let mut found = Vec::new();
-    for id in &grant.apps {
-        found.extend(find_app_by_id(store, id)?.and_then(&mut seen));
+    for id in &apps {
+        found.extend(find_app_by_id(store, id)?.and_then(|row| seen(row.value)));
     }
-    let previews = Lookup::new(store, &APPS, &PREVIEWS)?.rows(&Vec::from_iter(grant.apps.iter().map(AppId::as_str)))?;
-    found.extend(previews.into_iter().filter(|row| !grant.apps.contains(&row.value.id)).filter_map(seen));
+    found.extend(previews_of(store, &apps)?.into_iter().filter(|app| !apps.contains(&app.id)).filter_map(seen));
     Ok(found)
 }
 
@@ -137,7 +170,7 @@ mod tests {
     #[test]
     fn shared_object_is_used_with_one_of_its_apps_and_administered_with_all() {
         let [own, other] = ["own", "other"].map(|name| blank(name.parse().unwrap(), name.parse().unwrap()));
-        let grant = Grant { role: Role::AppAdmin, apps: [own.id.clone()].into() };
+        let grant = Grant::new(Role::AppAdmin, [own.id.clone()]);
         let roles = |owner| [Role::AppDeploy, Role::AppAdmin].map(|role| may(&grant, role, owner));
         let (both, alone) = ([&own, &other], [&own]);
         assert_eq!([Owner::Apps(&both), Owner::Apps(&alone)].map(roles), [[true, false], [true, true]]);

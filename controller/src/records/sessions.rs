@@ -37,7 +37,7 @@ pub(crate) fn user(store: &StoreClient, record: &SessionRecord) -> Result<Option
         }
     };
     let session = &record.session;
-    Ok(ends_ms.map(|ends_ms| Principal { name: session.name.clone(), grant: session.grant.clone(), ends_ms }))
+    Ok(ends_ms.map(|ends_ms| Principal { ends_ms, ..Principal::new(&session.name, session.grant.clone()) }))
 }
 
 /// The session with this secret and its user. A link is not accepted.

@@ -54,7 +54,12 @@ pub(crate) fn add(store: &StoreClient, name: &str, tags: &[(&str, &str)]) -> Hos
         restarting: false,
     };
     PRESENCE
-        .put(store, &[name], &Presence { host, run: 1, unfit: None, has_previews: true, has_failover: true }, None)
+        .put(
+            store,
+            &[name],
+            &Presence { host, run: 1, unfit: None, has_previews: true, has_failover: true, has_users: true },
+            None,
+        )
         .unwrap();
     HOSTS.put(store, &[name], &record, None).unwrap();
     record

@@ -54,6 +54,7 @@ fn deployment_of_a_process_on_each_host_does_not_wait_for_an_unfit_one() {
         unfit: Some("the disk is full (disk_full)".to_owned()),
         has_previews: true,
         has_failover: true,
+        has_users: true,
     };
     PRESENCE.put(&world.store, &["h2"], &presence, None).unwrap();
     world.app("blog");

@@ -664,11 +664,11 @@ endpoints! {
     PREVIEW_SETTINGS_DELETE: delete "/apps/:app/preview-settings", Needs::App(Role::AppAdmin), () => Previews;
     /// Get the preview of a branch, which is created if it is missing or has failed, and restart its time limit. It can be deployed
     /// as any app once its phase is `ready`.
-    PREVIEW_CREATE: post "/apps/:app/previews", Needs::App(Role::AppDeploy), NewPreview => App;
+    PREVIEW_CREATE: post "/apps/:app/previews", Needs::App(Role::AppPreview), NewPreview => App;
     /// End a preview, and delete its data. `:preview` is the name or id of its app.
-    PREVIEW_DELETE: delete "/apps/:app/previews/:preview", Needs::App(Role::AppDeploy), () => Deleted;
+    PREVIEW_DELETE: delete "/apps/:app/previews/:preview", Needs::App(Role::AppPreview), () => Deleted;
     /// Replace a preview with a new one that has the same name and repository, and no code yet.
-    PREVIEW_RESET: post "/apps/:app/previews/:preview/reset", Needs::App(Role::AppDeploy), () => App;
+    PREVIEW_RESET: post "/apps/:app/previews/:preview/reset", Needs::App(Role::AppPreview), () => App;
     /// List the git objects of the previews of pushed branches.
     PREVIEW_BRANCHES: get "/apps/:app/preview-branches", Needs::Cluster, () => Vec<PreviewBranch>;
     /// Compare the app with the one in the query `from`, before a promotion.

@@ -67,6 +67,9 @@ pub struct Presence {
     /// Whether its version knows replicated Redis and MariaDB, standby volumes, the name server, and uploads to and subpaths of volumes.
     #[serde(default)]
     pub has_failover: bool,
+    /// Whether its version knows users, the role `app-preview`, protected apps and the logins of routes.
+    #[serde(default)]
+    pub has_users: bool,
 }
 
 /// The hosts among `present` to choose from for new work. Unfit hosts are included only if all are unfit: such a host

@@ -123,6 +123,8 @@ ids! {
     SinkId, "sink id", plain, "use lower-case letters, digits, - and _";
     /// A key's id: the hexadecimal SHA-256 of its identifying data.
     KeyId, "key id", plain, "use lower-case letters, digits, - and _";
+    /// A user's id.
+    UserId, "user id", plain, "use lower-case letters, digits, - and _";
     /// A process type, e.g. `web`.
     ProcessType, "process type", process_type, "use at most 40 letters, digits, - and _";
     /// A task of an app, e.g. `nightly`; its jobs have the process type `task-NAME`.

@@ -2,7 +2,7 @@
 
 use alloc::string::String;
 
-pub use host_types::access::{Grant, Guarded, METRICS_SCOPE, Principal, Role};
+pub use host_types::access::{Grant, Guarded, METRICS_SCOPE, Origin, Ownership, Principal, Role};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +26,10 @@ impl Guarded for App {
         // Forked data may not be scrubbed yet.
         let is_open = self.preview.as_ref().is_none_or(|preview| preview.phase == PreviewPhase::Ready);
         Some(if is_open { Role::AppAdmin } else { Role::AppRead })
+    }
+
+    fn is_restricted(&self) -> bool {
+        self.preview.as_ref().is_some_and(|preview| preview.is_restricted)
     }
 }
 
@@ -86,18 +90,47 @@ mod tests {
     fn grant_allows_its_role_for_its_apps_alone() {
         let (blog, shop) = (app("blog", false), app("shop", false));
         let router = app("router", true);
-        let one = Grant { role: Role::AppDeploy, apps: [blog.id.clone()].into() };
+        let one = Grant::new(Role::AppDeploy, [blog.id.clone()]);
         assert!(one.allows(Role::AppRead, &blog) && one.allows(Role::AppDeploy, &blog));
         assert!(!one.allows(Role::AppAdmin, &blog) && !one.allows(Role::AppRead, &shop));
-        let all = Grant { role: Role::AppAdmin, apps: BTreeSet::new() };
+        let all = Grant::new(Role::AppAdmin, []);
         assert!(all.allows(Role::AppAdmin, &shop) && !all.allows(Role::AppRead, &router));
         assert!(Grant::everything().allows(Role::ClusterAdmin, &router));
+    }
+
+    /// Random grants against their meaning: the highest role for each app.
+    #[test]
+    fn sim_union_cap_and_inclusion_agree_with_the_role_for_each_app() {
+        let apps = ["a", "b", "c", "unnamed"].map(|id| app(id, false));
+        let roles = |grant: &Grant| apps.each_ref().map(|app| grant.role_for(app));
+        let mut rng = stdx::Rng::new(50);
+        let mut parts = || {
+            let count = rng.index(4);
+            let one = |_| {
+                let role = Role::ALL[rng.index(4)];
+                Grant::new(role, apps[..3].iter().filter(|_| rng.index(2) == 0).map(|app| app.id.clone()))
+            };
+            alloc::vec::Vec::from_iter((0..count).map(one))
+        };
+        for _ in 0..5_000 {
+            let (own, other) = (parts(), Grant::union(parts()));
+            let whole = Grant::union(own.clone());
+            let expected = apps.each_ref().map(|app| own.iter().filter_map(|part| part.role_for(app)).max());
+            assert_eq!(roles(&whole), expected, "{own:?}");
+            for role in Role::ALL {
+                assert_eq!(roles(&whole.capped(role)), expected.map(|own| own.map(|own| own.min(role))));
+                assert_eq!(roles(&whole.at_least(role)), expected.map(|own| own.filter(|own| *own >= role)));
+            }
+            let is_included = expected.iter().zip(roles(&other)).all(|(own, other)| *own >= other);
+            assert_eq!(whole.includes(&other), is_included, "{whole:?} {other:?}");
+            assert_eq!(serde_json::from_str::<Grant>(&serde_json::to_string(&whole).unwrap()).unwrap(), whole);
+        }
     }
 
     #[test]
     fn grant_includes_what_is_less() {
         let apps = |ids: &[&str]| ids.iter().map(|id| AppId::parse(id).unwrap()).collect::<BTreeSet<_>>();
-        let of = |role, ids: &[&str]| Grant { role, apps: apps(ids) };
+        let of = |role, ids: &[&str]| Grant::new(role, apps(ids));
         let admin = of(Role::AppAdmin, &["blog", "shop"]);
         assert!(admin.includes(&of(Role::AppDeploy, &["blog"])));
         for more in [of(Role::AppDeploy, &[]), of(Role::AppRead, &["blog", "mail"]), of(Role::ClusterAdmin, &["blog"])]

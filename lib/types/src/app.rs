@@ -119,7 +119,7 @@ impl App {
     pub fn trusting_parent(&self) -> Option<&AppId> {
         self.preview
             .as_ref()
-            .filter(|preview| !preview.is_untrusted)
+            .filter(|preview| preview.shares_builds())
             .map(|preview| preview.model.as_ref().unwrap_or(&preview.parent))
     }
 

@@ -80,6 +80,10 @@ pub struct Preview {
     /// Whether its code is from a fork of the repository or a bot. It then gets no variables, data or build cache of its parent.
     #[serde(default)]
     pub is_untrusted: bool,
+    /// Whether the role `app-preview` created it, and so administers it. It then gets no build cache, images or registry logins of
+    /// its parent, and data only if that is scrubbed.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_restricted: bool,
     /// Its host name.
     pub host: String,
     /// The parent's settings. Those for variables, data and the domain are as they were at the preview's creation.
@@ -105,6 +109,12 @@ pub struct Preview {
 }
 
 impl Preview {
+    /// Whether it may use its parent's build cache, images and registry logins, all of which can hold secrets.
+    #[must_use]
+    pub fn shares_builds(&self) -> bool {
+        !self.is_untrusted && !self.is_restricted
+    }
+
     /// The variables that Heroku gives a review app of this name.
     #[must_use]
     pub fn heroku_variables(&self, app: &crate::AppName) -> crate::app::Map {

@@ -82,7 +82,7 @@ impl Cell {
             .put(
                 &self.client,
                 &[id],
-                &Presence { host, run: 1, unfit: None, has_previews: true, has_failover: true },
+                &Presence { host, run: 1, unfit: None, has_previews: true, has_failover: true, has_users: true },
                 None,
             )
             .unwrap();
@@ -238,6 +238,7 @@ fn scheduler_on_an_unfit_host_hands_over_and_its_host_gets_no_jobs() {
         unfit: Some("the disk is full".to_owned()),
         has_previews: true,
         has_failover: true,
+        has_users: true,
     };
     PRESENCE.put(&cell.client, &["h1"], &unfit, None).unwrap();
     wait_until("the other leads", LIMIT, || cell.leader().filter(|job| job.as_str() == "h2-00000002"));

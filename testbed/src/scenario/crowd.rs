@@ -299,7 +299,14 @@ pub(super) fn pretend(store: &StoreClient, count: usize, shutdown: &Shutdown) {
             .put(
                 store,
                 &[host.as_str()],
-                &Presence { host: host.clone(), run: 1, unfit: None, has_previews: true, has_failover: true },
+                &Presence {
+                    host: host.clone(),
+                    run: 1,
+                    unfit: None,
+                    has_previews: true,
+                    has_failover: true,
+                    has_users: true,
+                },
                 None,
             )
             .unwrap();

@@ -62,7 +62,7 @@ pub(crate) fn create(
         app.meta.extend(meta.clone());
         names::check_free(controller, &app.name, None)?;
         let preview = app.preview.as_deref().expect("a draft is a preview");
-        let repository = super::repository(controller, &model(controller, preview)?, preview.is_untrusted)?;
+        let repository = super::repository(controller, &model(controller, preview)?, preview)?;
         // Its builds are uploads, which need no history.
         let repository =
             api::controller::Repository { packs: Vec::new(), tips: Vec::new(), shallow: [].into(), ..repository };

@@ -221,7 +221,7 @@ pub(crate) fn finish(controller: &Controller, call: &Call, request: &OidcSignIn)
         return Err(error);
     };
     let parent = SessionParent::Oidc { settings: record.id.clone(), subject: claims.subject().to_owned() };
-    let user = Principal { name, grant, ends_ms: 0 };
+    let user = Principal::new(&name, grant);
     let applicant = Applicant { user, parent, method: SignInMethod::Oidc, client: &request.client };
     applicant.sign_in(controller, call, || Ok(Change::new()))
 }

@@ -24,7 +24,7 @@ use crate::records::state::Controller;
 /// The grant for the given app names. It cannot exceed the caller's own.
 pub(crate) fn grant(controller: &Controller, call: &Call, role: Role, apps: &[String]) -> Result<Grant, ApiError> {
     let by = call.by();
-    let mut granted = Grant { role, apps: [].into() };
+    let mut granted = Grant::new(role, []);
     for name in apps {
         let app = controller.app(name)?.value;
         permissions::check(by, Role::AppRead, &app, name)?;

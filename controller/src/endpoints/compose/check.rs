@@ -69,6 +69,7 @@ fn plan_for(
     {
         let text = format!("service {} needs changes to its app, routes or links", service.change.service);
         permissions::has_role(call.by(), Role::AppAdmin)
+            .and_then(|()| role(call, cluster, Role::AppAdmin))
             .map_err(|error| ApiError { message: format!("{text}: {}", error.message), ..error })?;
     }
     for service in &plan.services {

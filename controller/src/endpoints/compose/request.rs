@@ -95,7 +95,7 @@ fn check_client(call: &Call, asked: &ComposeProject, cluster: &Cluster) -> Resul
 
 /// The call with the permissions of a preview's file: `app-admin` for the preview's services, and no other.
 fn within(call: &Call, group: &App) -> Result<Call, ApiError> {
-    let by = Principal { grant: Grant { role: Role::AppAdmin, apps: [group.id.clone()].into() }, ..call.by().clone() };
+    let by = Principal { grant: Grant::new(Role::AppAdmin, [group.id.clone()]), ..call.by().clone() };
     let own = Call::on_behalf_of(by, &change::request(call));
     Ok(own.ok_or_else(|| ApiError::invalid("the request", "has no valid path"))?.with_params(&[call.param(0)]))
 }

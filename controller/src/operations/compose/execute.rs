@@ -89,7 +89,7 @@ pub(crate) fn provider(
 
 /// An app that joins a project gets its secrets and its ports, so that needs the role which creates one.
 pub(crate) fn check_adoption(call: &Call, app: &App) -> Result<(), ApiError> {
-    if call.by().grant.includes(&Grant { role: Role::AppAdmin, apps: BTreeSet::new() }) {
+    if call.by().grant.includes(&Grant::new(Role::AppAdmin, [])) {
         return Ok(());
     }
     let text = format!(

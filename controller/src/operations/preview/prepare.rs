@@ -163,7 +163,7 @@ fn first_release(controller: &Controller, app: &App, parent: &Model, env: Map) -
             &parent.app,
             model,
             &counts,
-            app.preview.as_ref().is_some_and(|preview| preview.is_untrusted),
+            app.preview.as_ref().is_some_and(|preview| !preview.shares_builds()),
         );
         release.files = model.files.clone().into_iter().filter(|(name, _)| release.env.contains_key(name)).into_map();
     }

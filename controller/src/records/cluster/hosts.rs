@@ -41,7 +41,20 @@ pub(crate) fn fittest(store: &store_client::StoreClient) -> Result<std::collecti
 
 /// Refuse `feature` while a live host runs a version without [`api::cell::Presence::has_failover`].
 pub(crate) fn need_failover(store: &store_client::StoreClient, feature: &str) -> Result<(), ApiError> {
-    match PRESENCE.list(store, &[])?.0.iter().find(|row| !row.value.has_failover) {
+    need(store, feature, |presence| presence.has_failover)
+}
+
+/// The same for [`api::cell::Presence::has_users`]. An earlier version would ignore the limits that such a feature sets.
+pub(crate) fn need_users(store: &store_client::StoreClient, feature: &str) -> Result<(), ApiError> {
+    need(store, feature, |presence| presence.has_users)
+}
+
+fn need(
+    store: &store_client::StoreClient,
+    feature: &str,
+    has: fn(&api::cell::Presence) -> bool,
+) -> Result<(), ApiError> {
+    match PRESENCE.list(store, &[])?.0.iter().find(|row| !has(&row.value)) {
         Some(row) => {
             let error = Fault::VersionsDiffer.error(format!("host {} runs a version without {feature}", row.id));
             Err(error.hint("finish the upgrade of the cluster first"))

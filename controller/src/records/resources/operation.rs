@@ -28,7 +28,7 @@ pub(crate) fn id_parts(operation: &ResourceOperation) -> [&str; 2] {
 
 /// The caller that started an operation, with the permissions that it had then.
 pub(crate) fn caller(record: &OperationRecord) -> Caller {
-    let principal = Principal { name: record.operation.created_by.clone(), grant: record.grant.clone(), ends_ms: 0 };
+    let principal = Principal::new(&record.operation.created_by, record.grant.clone());
     Caller { principal, request: record.request.clone() }
 }
 

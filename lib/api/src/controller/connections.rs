@@ -178,6 +178,9 @@ pub struct Connector {
     /// The expiry of its credential in Unix milliseconds, or 0.
     #[serde(default)]
     pub ends_ms: u64,
+    /// Its credential. The permissions end with its user, or else with its token.
+    #[serde(default)]
+    pub origin: types::access::Origin,
 }
 
 impl ConnectionRecord {

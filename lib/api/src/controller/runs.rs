@@ -18,6 +18,9 @@ pub struct Author {
     pub grant: Grant,
     /// The expiry of its credential in Unix milliseconds; 0 for never.
     pub ends_ms: u64,
+    /// Its credential.
+    #[serde(default)]
+    pub origin: types::access::Origin,
     /// The method and path of the request, for the audit log.
     pub request: String,
 }

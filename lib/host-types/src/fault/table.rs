@@ -540,13 +540,21 @@ faults! {
         TokenExpired = "token_expired", Unauthorized,
             "It was created with an expiry time, which has passed.",
             ["create another with `slipway token create NAME` on a host"];
+        /// Your access has to be confirmed at the identity provider.
+        AccessLapsed = "access_lapsed", Unauthorized,
+            "Access that came from an OpenID provider lapses some days after the last sign-in there.",
+            ["sign in to the dashboard through the provider; your tokens and keys then work again"];
+        /// The app is protected, so a person has to confirm this in a browser.
+        ConfirmationRequired = "confirmation_required", Forbidden,
+            "No token can destroy the data of a protected app, or obtain the means to do so, by itself.",
+            ["open the link in the error, confirm there, and repeat the request", "root on a host needs no confirmation"];
         /// The token does not exist.
         TokenNotFound = "token_not_found", NotFound,
             "The name is mistyped, or the token was revoked.",
             ["`slipway token list` lists the tokens"];
         /// Your role does not permit this operation.
         RoleTooSmall = "role_too_small", Forbidden,
-            "The roles are app-read, app-deploy, app-admin and cluster-admin. Each includes the permissions of those before it.",
+            "The roles are app-read, app-preview, app-deploy, app-admin and cluster-admin. Each includes the permissions of those before it.",
             ["request a token with the required role: `slipway token create NAME --role ROLE` on a host; for a push, `slipway key add --role ROLE`"];
         /// Your token or key is restricted to specific apps.
         AppsAreGiven = "apps_are_given", Forbidden,

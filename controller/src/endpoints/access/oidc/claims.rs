@@ -110,7 +110,7 @@ impl Claims {
         let role = matching().map(|grant| grant.role).max()?;
         let highest = || matching().filter(|grant| grant.role == role);
         let is_for_all = highest().any(|grant| grant.apps.is_empty());
-        Some(Grant { role, apps: highest().filter(|_| !is_for_all).flat_map(|grant| grant.apps.clone()).into_set() })
+        Some(Grant::new(role, highest().filter(|_| !is_for_all).flat_map(|grant| grant.apps.clone()).into_set()))
     }
 }
 

@@ -16,7 +16,7 @@ use crate::records::state::Controller;
 /// Whether its content was uploaded by a caller limited to these apps.
 fn was_sent(controller: &Controller, grant: &Grant, layer: &Digest) -> Result<bool, ApiError> {
     let mut rows = PUSHED.list(&controller.store, &[layer.as_str()])?.0.into_iter().map(|row| row.value);
-    Ok(rows.any(|row| row.proved && grant.includes(&Grant { role: Role::AppDeploy, apps: row.apps })))
+    Ok(rows.any(|row| row.proved && grant.includes(&Grant::new(Role::AppDeploy, row.apps))))
 }
 
 /// Whether a layer of the blob store is the caller's.
