@@ -317,3 +317,31 @@ pub(crate) const TRASH_MAX: usize = 500;
 
 /// The sessions and links of the users of one app. A further one replaces the oldest.
 pub(crate) const SESSIONS_PER_APP_MAX: usize = 200;
+
+/// The tokens, and the keys, of one user or of one token that is no admin's.
+pub(crate) const OWNED_CREDENTIALS_MAX: usize = 100;
+
+/// Users, including removed ones. The list of users reads all of them.
+pub(crate) const USERS_MAX: usize = 5_000;
+
+/// The length of a user's name, in characters.
+pub(crate) const USER_NAME_CHARS_MAX: usize = 100;
+
+/// The roles that admins have given to one user. Each project among them costs a lookup with every request.
+pub(crate) const USER_ROLES_MAX: usize = 100;
+
+/// The groups that are stored for a user, besides those that a rule names.
+pub(crate) const USER_GROUPS_MAX: usize = 200;
+
+/// The passkeys of one user.
+pub(crate) const PASSKEYS_MAX: usize = 10;
+
+/// The time for which an invitation link works. It may wait in a mailbox over a holiday.
+pub(crate) const INVITATION_LASTS_MS: u64 = 7 * 24 * 3_600_000;
+
+/// The time for a passkey's challenge, and between the approval of a login and the CLI's request for its token.
+pub(crate) const CEREMONY_LASTS_MS: u64 = 10 * 60_000;
+
+/// The default and the highest number of days after which access from an OpenID provider lapses.
+pub(crate) const LAPSE_DAYS: u32 = 14;
+pub(crate) const LAPSE_DAYS_MAX: u32 = 365;

@@ -28,6 +28,9 @@ use crate::source::{Commit, Started};
 /// The keep-alive interval. Over HTTP, a failed keep-alive is also how a disconnect is detected.
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
 
+/// The interval at which a push is authenticated again.
+const CREDENTIAL_CHECK: Duration = Duration::from_secs(3);
+
 /// Idle timeout while the rest of a rejected pack is discarded.
 const DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -42,8 +45,16 @@ pub(crate) fn serve(session: &Session<'_>, mut stream: &UnixStream) -> Result<()
     let outcome = std::thread::scope(|scope| {
         let (_end, ended) = mpsc::sync_channel::<()>(0);
         let keep_alive = move || {
+            let mut check_at = clock::now().after(CREDENTIAL_CHECK);
             while ended.recv_timeout(KEEP_ALIVE) == Err(RecvTimeoutError::Timeout) {
                 sideband.keep_alive();
+                if clock::now() >= check_at {
+                    check_at = clock::now().after(CREDENTIAL_CHECK);
+                    if session.is_revoked() {
+                        session.context.cancel.request();
+                        let _ = stream.shutdown(std::net::Shutdown::Both);
+                    }
+                }
             }
         };
         os::thread::scoped(scope, "keep-alive", keep_alive).map_err(failed("start a thread"))?;

@@ -73,6 +73,14 @@ impl<'a> Session<'a> {
         Ok(other)
     }
 
+    /// Whether the client's key or token has ended. A controller that does not respond within a second changes nothing.
+    pub(crate) fn is_revoked(&self) -> bool {
+        let second = std::time::Duration::from_secs(1);
+        let controller = self.context.user_controller.clone().patience(second).timeout(Some(second));
+        let error = controller.call(&endpoints::WHOAMI, &[], &()).err().map(ApiError::from);
+        error.is_some_and(|error| error.code == Code::Unauthorized || error.fault() == types::Fault::KeyNotFound)
+    }
+
     /// The branch that deploys the app, if one was chosen.
     pub(crate) fn chosen_branch(&self) -> Option<&str> {
         self.context.app.meta.get(builder::BRANCH_KEY).map(String::as_str)

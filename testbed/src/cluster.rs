@@ -537,6 +537,7 @@ impl Cluster {
             role: role.parse().unwrap(),
             apps: app.map(str::to_owned).into_iter().collect(),
             expires_in_s: None,
+            service: false,
         };
         self.controller().call(&api::controller::TOKEN_CREATE, &[], &new).unwrap().secret
     }

@@ -95,6 +95,8 @@ pub(crate) fn dashboard(context: &Context, args: Dashboard) -> Result<()> {
                 groups_claim: flags.groups_claim.unwrap_or_default(),
                 scopes: flags.scopes,
                 rules: flags.allow,
+                trust_addresses: false,
+                lapse_days: None,
             };
             controller.call(&endpoints::OIDC_SET, &[], &settings)?
         }

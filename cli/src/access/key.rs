@@ -81,6 +81,7 @@ pub(crate) fn key(context: &Context, args: Key) -> Result<()> {
                 role,
                 apps: context.scope(apps),
                 expires_in_s: days.map(|days| days * 24 * 3600),
+                service: false,
             };
             let (added, granted) = register(&controller, &new)?;
             if context.format == Format::Json {
@@ -150,7 +151,8 @@ pub(crate) fn add_own(controller: &Client) -> Result<()> {
             term::note(&format!("created the SSH key {}", file.display()));
         }
     }
-    let new = NewSshKey { key: read_key(None)?, role: Role::AppDeploy, apps: Vec::new(), expires_in_s: None };
+    let new =
+        NewSshKey { key: read_key(None)?, role: Role::AppDeploy, apps: Vec::new(), expires_in_s: None, service: false };
     let (added, granted) = register(controller, &new)?;
     term::note(&format!("added your SSH key {} {}: {granted}", added.fingerprint, added.comment));
     Ok(())

@@ -62,7 +62,10 @@ pub(crate) fn token(context: &Context, args: Tokens) -> Result<()> {
         Verb::Create { name, role, apps, metrics, days } => {
             let (role, apps) =
                 if metrics { (Role::AppRead, vec![METRICS_SCOPE.to_owned()]) } else { (role, context.scope(apps)) };
-            create(context, &NewToken { name, role, apps, expires_in_s: days.map(|days| days * 24 * 3600) })
+            create(
+                context,
+                &NewToken { name, role, apps, expires_in_s: days.map(|days| days * 24 * 3600), service: false },
+            )
         }
         Verb::Remove { token, consent } => {
             consent.confirm(&format!("revoking token {token}, which cannot be undone"), &token)?;

@@ -1,22 +1,35 @@
-//! Removes tokens and SSH keys: on request, to make room, and some days after they have expired.
+//! Writes tokens and SSH keys, and removes them: on request, to make room, and some days after they have expired.
 
 use api::objects::{SSH_KEYS, TOKEN_NAMES, TOKENS, TokenRecord, USED};
+use api::users::TRACES;
 use os::clock::WallTime;
 use types::ApiError;
+use types::access::Ownership;
 use types::app::SshKey;
 
 use crate::limits::EXPIRED_KEPT;
 use crate::records::change::{By, Change, json};
+use crate::records::credentials::{is_expired_key, is_expired_token};
 use crate::records::state::Controller;
 
-/// Whether a token had expired at that time.
-pub(crate) fn is_expired_token(record: &TokenRecord, at: WallTime) -> bool {
-    record.expires_ms > 0 && record.expires_ms <= at.unix_millis()
+/// The key of a token's name. Users choose the names of their own tokens independently of one another.
+pub(crate) fn name_key(ownership: &Ownership, name: &str) -> String {
+    ownership.user_id.as_ref().map_or_else(|| name.to_owned(), |user| format!("{user}:{name}"))
 }
 
-/// Whether a key had expired at that time. An end that cannot be read is over.
-pub(crate) fn is_expired_key(key: &SshKey, at: WallTime) -> bool {
-    key.expires_at.as_deref().is_some_and(|end| WallTime::parse(end).is_none_or(|end| end <= at))
+/// Add a token and its name to a change.
+pub(crate) fn put_token(change: Change, record: &TokenRecord) -> Change {
+    let (token, id) = (&record.token, record.token.id.as_str());
+    change
+        .with(|txn| TOKENS.put_in(txn, &[id], record))
+        .with(|txn| TOKEN_NAMES.put_in(txn, &[&name_key(&token.ownership, &token.name)], &token.id))
+        .tell(None, "token", id, json(token))
+}
+
+/// Add a key to a change.
+pub(crate) fn put_key(change: Change, key: &SshKey) -> Change {
+    let id = key.id.as_str();
+    change.with(|txn| SSH_KEYS.put_in(txn, &[id], key)).tell(None, "key", id, json(key))
 }
 
 /// Add the removal of a token to a change.
@@ -24,7 +37,11 @@ pub(crate) fn remove_token(change: Change, record: &TokenRecord) -> Change {
     let (token, id) = (&record.token, record.token.id.as_str());
     change
         .with(|txn| {
-            TOKENS.delete_in(txn, &[id], record).delete(&TOKEN_NAMES.key(&[&token.name])).delete(&USED.key(&[id]))
+            TOKENS
+                .delete_in(txn, &[id], record)
+                .delete(&TOKEN_NAMES.key(&[&name_key(&token.ownership, &token.name)]))
+                .delete(&USED.key(&[id]))
+                .delete_prefix(&TRACES.key(&[id, ""]))
         })
         .tell(None, "token_deletion", id, json(token))
 }

@@ -4,61 +4,43 @@
 //! SSH key. Callers on the external one come from a network and authenticate with a token or a session.
 
 pub(crate) mod audit;
+mod bearer;
+mod delegation;
+mod devices;
+mod holdings;
 pub(crate) mod keys;
 pub(crate) mod oidc;
+mod passkeys;
 pub(crate) mod sessions;
 pub(crate) mod tokens;
+pub(crate) mod users;
 
-use api::controller::{AS_CONNECTOR, BY, Connector, FOR_APP, FOR_KEY, METRICS};
+use api::controller::{AS_CONNECTOR, BY, FOR_APP, FOR_KEY, METRICS};
 use api::dashboard::SessionParent;
 use api::objects::{CONNECTIONS, TOKENS, TokenRecord, USED};
-use data_encoding::BASE64;
-use os::clock::WallTime;
 use rpc::endpoint::Needs;
 use rpc_server::serve::Call;
 use types::access::{Grant, Principal, Role};
 use types::{ApiError, Code, Fault, KeyId};
 
+use self::bearer::{MARK, secret_of};
 use crate::limits::USED_EVERY;
-use crate::records::sessions::proof;
+use crate::records::ids::digest;
 use crate::records::state::Controller;
-use crate::records::{self, permissions};
-
-/// The prefix of every token, by which people and secret scanners recognize it.
-const MARK: &str = "slipway_";
-
-/// Bytes of randomness in a secret, written as hexadecimal digits.
-const SECRET_DIGITS: usize = 64;
+use crate::records::{self, credentials, permissions};
 
 /// Maximum length of a self-declared caller name.
 const NAME_CHARS_MAX: usize = 100;
-
-/// A new secret for the token with that id, and the digest that is stored.
-pub(crate) fn new_secret(id: &KeyId) -> (String, String) {
-    let secret = os::entropy::secret();
-    assert_eq!(secret.len(), SECRET_DIGITS, "a secret has all of its randomness");
-    (format!("{MARK}{id}_{secret}"), proof(&secret))
-}
 
 /// Identify a caller on the internal socket.
 pub(crate) fn inside(controller: &Controller, needs: Needs, call: &Call) -> Result<Principal, ApiError> {
     if let Some(app) = call.header(FOR_APP) {
         let app: types::AppId = app.parse().map_err(|_| ApiError::invalid(FOR_APP, "is not the id of an app"))?;
-        let grant = match call.header(AS_CONNECTOR) {
-            None => Grant::new(Role::AppDeploy, [app]),
-            Some(_) => {
-                let connector =
-                    CONNECTIONS.get(&controller.store, &[app.as_str()])?.and_then(|row| row.value.connector);
-                let error = Fault::RoleTooSmall
-                    .error("a project is deployed with the permissions of whoever connected it, whose credential is not known or has expired");
-                let is_valid = |one: &Connector| one.ends_ms == 0 || os::clock::wall().unix_millis() < one.ends_ms;
-                connector
-                    .filter(is_valid)
-                    .ok_or_else(|| error.hint("connect it again: slipway repo connect URL"))?
-                    .grant
-            }
+        let by = match call.header(AS_CONNECTOR) {
+            None => Principal::new("repository", Grant::new(Role::AppDeploy, [app])),
+            Some(_) => connector(controller, &app)?,
         };
-        return admit(controller, Principal::new("repository", grant), needs, call);
+        return admit(controller, by, needs, call);
     }
     let Some(id) = call.header(FOR_KEY) else {
         let said = call.header(BY).map(|name| name.chars().filter(|c| !c.is_control()).take(NAME_CHARS_MAX).collect());
@@ -67,13 +49,18 @@ pub(crate) fn inside(controller: &Controller, needs: Needs, call: &Call) -> Resu
     };
     let key = keys::valid(controller, id)?;
     note_use(controller, &key.id);
-    let name = if key.comment.is_empty() { &key.fingerprint } else { &key.comment };
-    let end = key.expires_at.as_deref().and_then(WallTime::parse);
-    let principal = Principal {
-        ends_ms: end.map_or(0, WallTime::unix_millis),
-        ..Principal::new(&format!("key {name}"), key.grant.clone())
+    admit(controller, credentials::of_key(&controller.store, &key)?, needs, call)
+}
+
+/// The caller that has connected a project to its repository.
+fn connector(controller: &Controller, app: &types::AppId) -> Result<Principal, ApiError> {
+    let ended = |cause: &str| {
+        let text = format!("a project is deployed with the permissions of whoever connected it, and {cause}");
+        Fault::RoleTooSmall.error(text).hint("connect it again: slipway repo connect URL")
     };
-    admit(controller, principal, needs, call)
+    let connector = CONNECTIONS.get(&controller.store, &[app.as_str()])?.and_then(|row| row.value.connector);
+    credentials::of_connector(&controller.store, connector.ok_or_else(|| ended("they are not known"))?)
+        .map_err(|error| if error.code == Code::Unauthorized { ended(&error.message) } else { error })
 }
 
 /// Identify a caller on the external socket.
@@ -93,57 +80,20 @@ pub(crate) fn outside(controller: &Controller, needs: Needs, call: &Call) -> Res
         }
         return admit(controller, user, needs, call);
     }
-    let TokenRecord { token, expires_ms, .. } = known(controller, &secret)?;
-    note_use(controller, &token.id);
-    let principal = Principal { ends_ms: expires_ms, ..Principal::new(&format!("token {}", token.name), token.grant) };
-    admit(controller, principal, needs, call)
+    let record = known(controller, &secret)?;
+    let by = credentials::of_token(&controller.store, &record)?;
+    note_use(controller, &record.token.id);
+    admit(controller, by, needs, call)
 }
 
-/// The secret of a token or a session that a request has.
-fn secret_of(call: &Call) -> Option<String> {
-    // Flynn's gRPC clients have a header of their own.
-    call.header("authorization").and_then(password).or_else(|| call.header("auth-key").map(str::to_owned))
-}
-
-/// The credential of a call that has been admitted.
-enum Credential {
-    Token(KeyId),
-    Session(KeyId),
-    /// The caller is on the internal socket.
-    None,
-}
-
-impl Credential {
-    fn of(call: &Call) -> Credential {
-        let secret = secret_of(call).unwrap_or_default();
-        let id = |mark| KeyId::parse(secret.strip_prefix(mark)?.split_once('_')?.0).ok();
-        let session = id(records::sessions::MARK).map(Credential::Session);
-        session.or_else(|| id(MARK).map(Credential::Token)).unwrap_or(Credential::None)
-    }
-}
-
-/// The secret in an `Authorization` header: a basic password with any user name, or a bearer token.
-fn password(header: &str) -> Option<String> {
-    let (scheme, rest) = header.split_once(' ')?;
-    if scheme.eq_ignore_ascii_case("bearer") {
-        return Some(rest.trim().to_owned());
-    }
-    let decoded = BASE64.decode(rest.trim().as_bytes()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
-    Some(String::from_utf8(decoded).ok()?.split_once(':')?.1.to_owned())
-}
-
-/// The token with this secret, if it is still valid.
+/// The token with this secret, valid or not.
 fn known(controller: &Controller, secret: &str) -> Result<TokenRecord, ApiError> {
     let unknown = || Fault::TokenUnknown.error("the token is unknown");
     let (id, secret) = secret.strip_prefix(MARK).and_then(|rest| rest.split_once('_')).ok_or_else(unknown)?;
     let id = KeyId::parse(id).map_err(|_| unknown())?;
     let row = TOKENS.get(&controller.store, &[id.as_str()])?;
     // Digests are compared, not secrets, so timing reveals nothing useful.
-    let record = row.map(|row| row.value).filter(|record| record.proof == proof(secret)).ok_or_else(unknown)?;
-    if crate::changes::credentials::is_expired_token(&record, os::clock::wall()) {
-        return Err(Fault::TokenExpired.error(format!("token {} has expired", record.token.name)));
-    }
-    Ok(record)
+    row.map(|row| row.value).filter(|record| record.proof == digest(secret)).ok_or_else(unknown)
 }
 
 /// Reject a caller without the permission that an endpoint requires.
@@ -194,21 +144,5 @@ fn note_use(controller: &Controller, id: &KeyId) {
     // This write must neither delay nor fail the request.
     if let Err(error) = USED.put(&controller.store, &[id.as_str()], &os::clock::wall().unix_millis(), None) {
         log::debug!(id:% = id, error:% = os::text::chain(&error); "failed to record the last use");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn password_is_found_in_every_form_that_clients_use() {
-        let basic = |text: &str| format!("Basic {}", BASE64.encode(text.as_bytes()));
-        for header in [basic(":s"), basic("anna:s"), basic("Bearer:s"), "Bearer s".to_owned(), "bearer  s".to_owned()] {
-            assert_eq!(password(&header).as_deref(), Some("s"), "{header}");
-        }
-        for wrong in ["", "Basic", "Basic !", "Digest s", &basic("no colon")] {
-            assert_eq!(password(wrong), None, "{wrong}");
-        }
     }
 }

@@ -9,7 +9,7 @@ use api::receiver;
 use appspec::next_release::META_COMMIT;
 use rpc_server::Service;
 use rpc_server::serve::Call;
-use types::access::{Grant, Origin, Principal, Role};
+use types::access::{Grant, Principal, Role};
 use types::app::App;
 use types::{ApiError, Code, Fault};
 
@@ -140,7 +140,7 @@ fn connector(
     let Principal { name, grant, ends_ms, origin } = call.by().clone();
     let grant = grant.capped(Role::AppAdmin);
     Ok(match old.map(|old| old.connector.clone()) {
-        None => Some(Connector { name, grant, ends_ms, origin: Origin { is_person: false, ..origin } }),
+        None => Some(Connector { name, grant, ends_ms, origin }),
         Some(Some(old)) if !grant.includes(&old.grant) => {
             let apps = if old.grant.apps.is_empty() { grant.apps } else { &grant.apps & &old.grant.apps };
             // No apps would mean all.

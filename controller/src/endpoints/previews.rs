@@ -22,9 +22,10 @@ use crate::changes::previews::{self as changes, route};
 use crate::endpoints::apps::change_app;
 use crate::endpoints::routes::certificates;
 use crate::records::change::Change;
+use crate::records::ids::digest;
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
-use crate::records::{connections, permissions, previews, routes, sessions};
+use crate::records::{connections, permissions, previews, routes};
 
 /// The hexadecimal digits of a generated password. Its digest is unsalted and readable, so it has 96 bits.
 const PASSWORD_DIGITS: usize = 24;
@@ -131,7 +132,7 @@ pub(crate) fn set(controller: &Controller, call: &Call, change: &PreviewSettings
             idle_s: change.idle_s.unwrap_or(old.idle_s),
             lifetime_s: change.lifetime_s.unwrap_or(old.lifetime_s),
             domain: domain.transpose()?.unwrap_or(old.domain),
-            password_sha256: change.password.map_or(old.password_sha256, |_| password.as_deref().map(sessions::proof)),
+            password_sha256: change.password.map_or(old.password_sha256, |_| password.as_deref().map(digest)),
             cron: change.cron.unwrap_or(old.cron),
             alerts: change.alerts.unwrap_or(old.alerts),
         };

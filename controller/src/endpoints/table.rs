@@ -9,7 +9,7 @@ use rpc_server::serve::{Call, Exchange};
 use types::app::Release;
 use types::{ApiError, Code};
 
-use crate::endpoints::access::{audit, keys, oidc, sessions, tokens};
+use crate::endpoints::access::{audit, keys, oidc, sessions, tokens, users};
 use crate::endpoints::apps::{self, garbage, links, summaries};
 use crate::endpoints::cluster::{alerts, backup, hosts, network, restore, scheduled_backups, sinks, status};
 use crate::endpoints::formations::{self, autoscale, expanded};
@@ -65,7 +65,7 @@ pub(crate) fn service(controller: Arc<Controller>, listener: Listener) -> Servic
         .on(&endpoints::OPENAPI, |_, _, ()| {
             Ok(rpc::openapi::document("Slipway controller", env!("CARGO_PKG_VERSION"), endpoints::TABLE))
         });
-    let service = with_compose(with_alerts(with_sessions(service)));
+    let service = with_compose(with_alerts(with_sessions(users::with_endpoints(service))));
     let service = hosts::with_endpoints(service).on(&endpoints::APP_SUMMARIES, |c, call, ()| summaries::list(c, call));
     let service = super::metrics::with_endpoints(service);
     let service = super::connections::with_endpoints(super::previews::with_endpoints(service))
@@ -87,6 +87,7 @@ fn with_sessions(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::SIGN_IN_OIDC, |c, call, body| oidc::finish(c, call, &body))
         .on(&endpoints::OIDC, |c, _, ()| oidc::status(c))
         .on(&endpoints::OIDC_SET, oidc::set)
+        .on(&endpoints::OIDC_RULE_SET, |c, call, body| oidc::set_rule(c, call, &body))
         .on(&endpoints::OIDC_DELETE, |c, call, ()| oidc::delete(c, call))
 }
 

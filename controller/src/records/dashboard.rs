@@ -63,7 +63,7 @@ pub(crate) fn vacate(controller: &Controller, name: &str) -> Result<Change, ApiE
 }
 
 /// Whether an app listens on another port of the dashboard's host name. Cookies do not distinguish ports.
-pub(crate) fn has_tcp_routes(store: &StoreClient) -> Result<bool, ApiError> {
+fn has_tcp_routes(store: &StoreClient) -> Result<bool, ApiError> {
     Ok(!routes::within(store, "")?.is_empty())
 }
 
@@ -98,4 +98,50 @@ pub(crate) fn addresses(controller: &Controller) -> Result<Vec<Address>, ApiErro
     }
     all.sort_by_key(|(rank, _)| *rank);
     Ok(all.into_iter().map(|(_, address)| address).collect())
+}
+
+/// The host and port of a URL with HTTPS, or of one on localhost.
+pub(crate) fn secure_host(url: &str) -> Option<&str> {
+    let (scheme, rest) = url.split_once("://").filter(|_| url.bytes().all(|byte| byte.is_ascii_graphic()))?;
+    let host = rest.split(['/', '?', '#']).next().filter(|host| !host.is_empty() && !host.contains(['@', '\\']))?;
+    (scheme == "https" || (scheme == "http" && is_localhost(host))).then_some(host)
+}
+
+/// The host name in `url`, which must be an origin of the dashboard, followed by `path`.
+pub(crate) fn own_name<'a>(
+    controller: &Controller,
+    field: &str,
+    url: &'a str,
+    path: &str,
+) -> Result<&'a str, ApiError> {
+    let host = secure_host(url).filter(|host| url.ends_with(&format!("://{host}{path}")));
+    let all = addresses(controller)?;
+    let name = host.and_then(|host| host.split(':').next()).filter(|name| all.iter().any(|own| own.domain == *name));
+    name.ok_or_else(|| ApiError::invalid(field, "is not an address of the dashboard"))
+}
+
+/// The best address.
+pub(crate) fn address(controller: &Controller) -> Result<Address, ApiError> {
+    addresses(controller)?.into_iter().next().ok_or_else(|| {
+        ApiError::new(Code::NotFound, "the dashboard has no route")
+            .hint(format!("`slipway route add DOMAIN --service {APP} --app {APP}` adds one"))
+    })
+}
+
+/// The reason why a link to this address may not work, with the remedy.
+pub(crate) fn warning(controller: &Controller, address: &Address) -> Result<Option<String>, ApiError> {
+    let app = app(&controller.store)?.id;
+    let is_up = controller.view.up_counts(&controller.store, [&app].into_iter())?.iter().any(|up| !up.is_empty());
+    Ok(match (is_up, address.lacks_certificate) {
+        (false, _) => Some(format!("the dashboard is not running: `slipway ps --app {APP}` shows why")),
+        (true, true) => Some(format!(
+            "{} has no certificate, so the link works only behind a proxy with HTTPS; `slipway acme on` gets one",
+            address.domain
+        )),
+        (true, false) if address.origin.starts_with("http:") && has_tcp_routes(&controller.store)? => Some(
+            "a browser on a host also sends its session to the TCP routes of apps: use `ssh -L`, or a domain with HTTPS"
+                .to_owned(),
+        ),
+        (true, false) => None,
+    })
 }

@@ -28,3 +28,8 @@ pub(crate) fn id_taken(kind: &str, id: &str) -> ApiError {
     ApiError::new(Code::ObjectExists, format!("{kind} {id} already exists with different content"))
         .hint("generate a new id for each new object")
 }
+
+/// The hexadecimal SHA-256 of a text: the key of a row that any text names, and the stored form of a secret.
+pub(crate) fn digest(text: &str) -> String {
+    data_encoding::HEXLOWER.encode(&<sha2::Sha256 as sha2::Digest>::digest(text.as_bytes()))
+}

@@ -110,6 +110,9 @@ fn previews_of(store: &StoreClient, apps: &BTreeSet<AppId>) -> Result<Vec<App>, 
 /// A grant that also names the previews of its apps, for comparisons by id.
 pub(crate) fn with_previews(store: &StoreClient, grant: &Grant) -> Result<Grant, ApiError> {
     let named = grant.parts().flat_map(|(_, apps)| apps).cloned().into_set();
+    if named.is_empty() {
+        return Ok(grant.clone());
+    }
     let previews = previews_of(store, &named)?.into_iter();
     let previews = previews.filter_map(|app| Some(Grant::new(grant.role_for(&app)?, [app.id])));
     Ok(Grant::union(previews.chain([grant.clone()])))

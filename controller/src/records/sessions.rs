@@ -1,43 +1,53 @@
 //! Session records: their secrets, and whether they are still valid.
 
-use api::dashboard::{OIDC, SESSIONS, SessionParent, SessionRecord};
-use api::objects::{LATEST, TOKENS};
-use data_encoding::HEXLOWER;
-use sha2::{Digest as _, Sha256};
+use api::dashboard::{SESSIONS, SessionParent, SessionRecord};
+use api::objects::TOKENS;
 use store_client::StoreClient;
-use types::access::Principal;
+use types::access::{Origin, Principal};
 use types::{ApiError, Code, KeyId};
+
+use crate::records::ids::digest;
+use crate::records::{credentials, users};
 
 /// The prefix of the secret of a session or a link. The id of a token has only hexadecimal digits, so none starts like this.
 pub(crate) const MARK: &str = "slipway_session_";
-
-/// The digest of a secret, which is stored in its place.
-pub(crate) fn proof(secret: &str) -> String {
-    HEXLOWER.encode(&Sha256::digest(secret.as_bytes()))
-}
 
 /// The record with this secret, valid or not.
 pub(crate) fn find(store: &StoreClient, secret: &str) -> Result<Option<SessionRecord>, ApiError> {
     let id = secret.strip_prefix(MARK).and_then(|rest| KeyId::parse(rest.split_once('_')?.0).ok());
     let row = id.map(|id| SESSIONS.get(store, &[id.as_str()])).transpose()?.flatten();
-    Ok(row.map(|row| row.value).filter(|record| record.proof == proof(secret)))
+    Ok(row.map(|row| row.value).filter(|record| record.proof == digest(secret)))
 }
 
-/// The user of a session or link; `None` if it has expired, or its token or its OpenID settings are gone.
+/// The user of a session or link; `None` if it has expired, or its user, token, passkey or OpenID settings are gone.
 pub(crate) fn user(store: &StoreClient, record: &SessionRecord) -> Result<Option<Principal>, ApiError> {
     if record.expires_ms <= os::clock::wall().unix_millis() {
         return Ok(None);
     }
-    // The limit for the tokens and keys that the user creates is that of the parent, and not the few hours of the session.
-    let ends_ms = match &record.parent {
-        SessionParent::Host(_) => Some(0),
-        SessionParent::Token(id) => TOKENS.get(store, &[id.as_str()])?.map(|row| row.value.expires_ms),
-        SessionParent::Oidc { settings, .. } => {
-            OIDC.get(store, &[LATEST])?.filter(|row| row.value.id == *settings).map(|_| 0)
-        }
-    };
+    match principal(store, record) {
+        Err(error) if error.code == Code::Unauthorized => Ok(None),
+        found => found,
+    }
+}
+
+/// The limit for the tokens and keys that a session creates is that of its parent, and not its own few hours.
+fn principal(store: &StoreClient, record: &SessionRecord) -> Result<Option<Principal>, ApiError> {
     let session = &record.session;
-    Ok(ends_ms.map(|ends_ms| Principal { ends_ms, ..Principal::new(&session.name, session.grant.clone()) }))
+    let user = record.user.as_ref().map(|id| users::get(store, id)).transpose()?;
+    let has_parent = match &record.parent {
+        SessionParent::Token(id) => {
+            return TOKENS.get(store, &[id.as_str()])?.map(|row| credentials::of_token(store, &row.value)).transpose();
+        }
+        SessionParent::Host(_) => true,
+        SessionParent::Passkey(id) => user.iter().flat_map(|user| &user.passkeys).any(|own| own.passkey.id == *id),
+        SessionParent::Oidc { settings, .. } => users::oidc(store)?.is_some_and(|oidc| oidc.id == *settings),
+    };
+    let origin = Origin { credential: Some(session.id.clone()), is_person: true, ..Origin::default() };
+    match user {
+        _ if !has_parent => Ok(None),
+        Some(user) => credentials::person(store, &user, Some(&session.id)).map(Some),
+        None => Ok(Some(Principal { origin, ..Principal::new(&session.name, session.grant.clone()) })),
+    }
 }
 
 /// The session with this secret and its user. A link is not accepted.

@@ -246,7 +246,13 @@ fn tokens_count_against_their_app_until_they_expire() {
         }
     };
     let create = |name: &str| {
-        let new = NewToken { name: name.into(), role: Role::AppDeploy, apps: vec!["busy".into()], expires_in_s: None };
+        let new = NewToken {
+            name: name.into(),
+            role: Role::AppDeploy,
+            apps: vec!["busy".into()],
+            expires_in_s: None,
+            service: false,
+        };
         world.client.call(&endpoints::TOKEN_CREATE, &[], &new)
     };
     fill(0);

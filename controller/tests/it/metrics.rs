@@ -217,6 +217,7 @@ fn metrics_token_reads_nothing_else_and_is_managed_only_by_cluster_admins() {
         role,
         apps: apps.iter().map(ToString::to_string).collect(),
         expires_in_s: None,
+        service: false,
     };
     let admin = outside(world.dir.path(), &token(&world, "admin", Role::AppAdmin, &[]));
     assert_eq!(

@@ -23,7 +23,7 @@ pub(crate) fn outside(dir: &Path, secret: &str) -> Client {
 
 pub(crate) fn token(world: &World, name: &str, role: Role, apps: &[&str]) -> String {
     let apps = apps.iter().map(ToString::to_string).collect();
-    let new = NewToken { name: name.into(), role, apps, expires_in_s: None };
+    let new = NewToken { name: name.into(), role, apps, expires_in_s: None, service: false };
     world.client.call(&endpoints::TOKEN_CREATE, &[], &new).unwrap().secret
 }
 
@@ -109,7 +109,7 @@ fn every_endpoint_lets_in_whom_it_says_and_nobody_else() {
     make();
     let mut asked = BTreeSet::new();
     for entry in endpoints::TABLE.iter().filter(|entry| asked.insert((entry.method, entry.path))) {
-        for role in [None, Some(Role::AppRead), Some(Role::AppDeploy), Some(Role::AppAdmin), Some(Role::ClusterAdmin)] {
+        for role in Role::ALL.map(Some).into_iter().chain([None]) {
             for (whose, app) in apps {
                 make();
                 let secret = role.map(|role| {
@@ -175,6 +175,7 @@ fn nobody_gives_away_more_than_they_have_and_tokens_end() {
         role,
         apps: apps.iter().map(ToString::to_string).collect(),
         expires_in_s: Some(1),
+        service: false,
     };
     let made = admin.call(&endpoints::TOKEN_CREATE, &[], &new("ci", Role::AppDeploy, &[])).unwrap();
     assert_eq!(made.token.grant.apps.len(), 1, "none named means those of whoever makes it");
@@ -238,6 +239,8 @@ fn what_belongs_to_another_app_is_not_there() {
         ":app" => Some("theirs"),
         // Content by digest, stacks, tokens by name, and an address that only says where to push.
         ":sha256" | ":layer" | ":token" | ":repository" => None,
+        // The tests of users cover these.
+        ":user" | ":passkey" => None,
         // A project is only a name; the tests of Compose cover the apps that have it.
         ":project" => None,
         part if part.starts_with(':') => panic!("{part} is new: whose is it?"),
@@ -273,8 +276,13 @@ fn what_belongs_to_another_app_is_not_there() {
 fn token_ends_with_the_one_that_made_it_and_so_does_what_it_reads() {
     let world = World::new();
     world.app("mine");
-    let mut new =
-        NewToken { name: "short".into(), role: Role::AppAdmin, apps: vec!["mine".into()], expires_in_s: Some(3_600) };
+    let mut new = NewToken {
+        name: "short".into(),
+        role: Role::AppAdmin,
+        apps: vec!["mine".into()],
+        expires_in_s: Some(3_600),
+        service: false,
+    };
     let short = world.client.call(&endpoints::TOKEN_CREATE, &[], &new).unwrap();
     let maker = outside(world.dir.path(), &short.secret);
     (new.name, new.expires_in_s) = ("long".into(), None);
@@ -310,12 +318,22 @@ fn app_admin_registers_keys_within_their_own_grant() {
     let world = World::new();
     let [(mine, end), (theirs, _)] = ["mine", "theirs"].map(|app| {
         world.app(app);
-        let new = NewToken { name: app.into(), role: Role::AppAdmin, apps: vec![app.into()], expires_in_s: Some(600) };
+        let new = NewToken {
+            name: app.into(),
+            role: Role::AppAdmin,
+            apps: vec![app.into()],
+            expires_in_s: Some(600),
+            service: false,
+        };
         let made = world.client.call(&endpoints::TOKEN_CREATE, &[], &new).unwrap();
         (outside(world.dir.path(), &made.secret), made.token.expires_at)
     });
     let add = |by: &Client, role, apps| {
-        by.call(&endpoints::KEY_CREATE, &[], &NewSshKey { key: KEY.into(), role, apps, expires_in_s: None })
+        by.call(
+            &endpoints::KEY_CREATE,
+            &[],
+            &NewSshKey { key: KEY.into(), role, apps, expires_in_s: None, service: false },
+        )
     };
     assert_eq!(refusal(add(&mine, Role::ClusterAdmin, vec![])).code, Code::Forbidden);
     assert_eq!(refusal(add(&mine, Role::AppDeploy, vec!["theirs".into()])).code, Code::NotFound);

@@ -43,9 +43,13 @@ fn work(world: &World, quarter: u64) {
     let (apps, expires_in_s) = (vec!["shop".to_owned()], Some(86_400));
     let key = format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA{quarter:042}");
     client
-        .call(&endpoints::KEY_CREATE, &[], &NewSshKey { key, role: Role::AppDeploy, apps: apps.clone(), expires_in_s })
+        .call(
+            &endpoints::KEY_CREATE,
+            &[],
+            &NewSshKey { key, role: Role::AppDeploy, apps: apps.clone(), expires_in_s, service: false },
+        )
         .unwrap();
-    let token = NewToken { name: format!("ci-{quarter}"), role: Role::AppAdmin, apps, expires_in_s };
+    let token = NewToken { name: format!("ci-{quarter}"), role: Role::AppAdmin, apps, expires_in_s, service: false };
     let user = outside(world.dir.path(), &client.call(&endpoints::TOKEN_CREATE, &[], &token).unwrap().secret);
     user.call(&endpoints::SESSION_CREATE, &[], &serde_json::from_value(json!({})).unwrap()).unwrap();
 

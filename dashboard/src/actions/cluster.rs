@@ -78,7 +78,7 @@ fn grant(form: &Form) -> Result<(Role, Vec<String>, Option<u64>), ApiError> {
 
 pub(super) fn add_token(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
     let (role, apps, expires_in_s) = grant(form)?;
-    let new = NewToken { name: form.required("name")?.to_owned(), role, apps, expires_in_s };
+    let new = NewToken { name: form.required("name")?.to_owned(), role, apps, expires_in_s, service: false };
     let secret = request.api.call(&endpoints::TOKEN_CREATE, &[], &new)?.secret;
     Ok(Outcome::Show("secret", json!({ "note": "Store this secret now. It is not shown again.", "secret": secret })))
 }
@@ -95,7 +95,7 @@ pub(super) fn remove_token(request: &Request<'_>, form: &Form) -> Result<Outcome
 
 pub(super) fn add_key(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
     let (role, apps, expires_in_s) = grant(form)?;
-    let new = NewSshKey { key: form.required("key")?.to_owned(), role, apps, expires_in_s };
+    let new = NewSshKey { key: form.required("key")?.to_owned(), role, apps, expires_in_s, service: false };
     Ok(Outcome::Done(format!("Added {}", request.api.call(&endpoints::KEY_CREATE, &[], &new)?.fingerprint)))
 }
 

@@ -3,15 +3,10 @@
 use api::controller as endpoints;
 use serde_json::{Value, json};
 use types::ApiError;
-use types::compose::{HOME, META_ENVIRONMENT, META_PROJECT, META_SERVICE};
+use types::compose::{HOME, META_ENVIRONMENT, META_PROJECT, META_SERVICE, base_name};
 
 use super::app::items;
 use crate::request::{Request, optional};
-
-/// The name of a project without its environment.
-fn base<'a>(project: &'a str, environment: Option<&str>) -> &'a str {
-    environment.and_then(|name| project.strip_suffix(name)?.strip_suffix('-')).unwrap_or(project)
-}
 
 pub(super) fn load(request: &Request<'_>) -> Result<Value, ApiError> {
     let app = request.api.call(&endpoints::APP, &[request.param(0)], &())?;
@@ -32,11 +27,12 @@ pub(super) fn load(request: &Request<'_>) -> Result<Value, ApiError> {
         .as_ref()
         .filter(|home| home.preview.is_none())
         .map(|home| request.get(&endpoints::PREVIEWS, &[home.id.as_str()], &[]));
-    let own = base(name, app.meta.get(META_ENVIRONMENT).map(String::as_str));
+    let own = base_name(name, app.meta.get(META_ENVIRONMENT).map(String::as_str));
     let mut environments =
         request.api.call_query(&endpoints::APP_SUMMARIES, &[], &[("search", own), ("count", "100")], &())?.apps;
-    environments
-        .retain(|one| one.project.as_ref().is_some_and(|project| base(project, one.environment.as_deref()) == own));
+    environments.retain(|one| {
+        one.project.as_ref().is_some_and(|project| base_name(project, one.environment.as_deref()) == own)
+    });
     environments.dedup_by(|one, other| one.project == other.project);
     environments.sort_by(|one, other| one.project.cmp(&other.project));
     Ok(json!({

@@ -48,6 +48,7 @@ pub(crate) mod sinks;
 mod storage;
 pub(crate) mod summaries;
 pub(crate) mod trash;
+pub(crate) mod users;
 
 pub use host_api::logs::{LogMessage, LogStream};
 pub use host_api::objects::VolumeMove;
@@ -91,13 +92,17 @@ pub use scheduled_backups::{
     HostStep, NewBackupOperation, NewVolumeRestore, RestoreChoice, ScheduledBackups,
 };
 pub use sessions::{
-    CreatedSession, LinkSignIn, NewSession, OidcRule, OidcSettings, OidcSignIn, OidcStart, OidcStatus, Session,
-    SignInLink, SignInMethod, SignInOptions,
+    CreatedSession, LinkSignIn, NewSession, OidcRule, OidcRuleChange, OidcSettings, OidcSignIn, OidcStart, OidcStatus,
+    Session, SignInLink, SignInMethod, SignInOptions,
 };
 pub use sinks::{KnownSink, NewSink, SinkState};
 pub use storage::{NewAppVolume, NewVolumeMove, StandbySettings, Storage};
 pub use summaries::{AppState, AppSummaries, AppSummary, DeploymentSummary, HostSummary, Invitation};
 pub use trash::{NewUndelete, TrashPart, Undeleted};
+pub use users::{
+    Assignment, DeviceApproval, DeviceSignIn, Holdings, InvitationLink, NewUser, Passkey, PasskeyChallenge,
+    PasskeyResponse, PasskeyStart, RevokedToken, RoleChange, User, UserDetail, UserInvitation, UserRole, user_code,
+};
 
 /// The name of the service and of its socket directory.
 pub const SERVICE: &str = "controller";
@@ -615,13 +620,13 @@ endpoints! {
 
     /// Register a public SSH key. If the key is already registered, any role, apps or expiry in the request replace its
     /// current ones.
-    KEY_CREATE: post "/keys", Needs::Some(Role::AppAdmin), NewSshKey => SshKey;
-    /// List the SSH keys that the caller could have registered, including expired ones, with the time of last use.
-    KEYS: get "/keys", Needs::Some(Role::AppAdmin), () => Vec<SshKey>;
+    KEY_CREATE: post "/keys", Needs::Some(Role::AppRead), NewSshKey => SshKey;
+    /// List SSH keys by the same rule as tokens, including expired ones, with the time of last use.
+    KEYS: get "/keys", Needs::Some(Role::AppRead), () => Vec<SshKey>;
     /// Get an SSH key by id or fingerprint (`SHA256:...`), or 404 if it is not registered or has expired.
-    KEY: get "/keys/:key", Needs::Some(Role::AppAdmin), () => SshKey;
+    KEY: get "/keys/:key", Needs::Some(Role::AppRead), () => SshKey;
     /// Delete an SSH key.
-    KEY_DELETE: delete "/keys/:key", Needs::Some(Role::AppAdmin), () => Deleted;
+    KEY_DELETE: delete "/keys/:key", Needs::Some(Role::AppRead), () => Deleted;
     /// Get the git receiver's public SSH host key, as `TYPE BASE64`.
     SSH_HOST_KEY: get "/ssh-host-key", Needs::Some(Role::AppRead), () => String;
 
@@ -697,11 +702,37 @@ endpoints! {
     CONNECTION_RECORDS: get "/connections" ["app"], Needs::Cluster, () => Vec<ConnectionRecord>;
 
     /// Create an API token. Its secret is returned only in this response.
-    TOKEN_CREATE: post "/tokens", Needs::Some(Role::AppAdmin), NewToken => MadeToken;
-    /// List the tokens that the caller could have created.
-    TOKENS: get "/tokens", Needs::Some(Role::AppAdmin), () => Vec<Token>;
-    /// Revoke a token by id or name.
-    TOKEN_DELETE: delete "/tokens/:token", Needs::Some(Role::AppAdmin), () => Deleted;
+    TOKEN_CREATE: post "/tokens", Needs::Some(Role::AppRead), NewToken => MadeToken;
+    /// List the caller's own tokens, and those of the team that the caller could have created. A `cluster-admin` gets all.
+    TOKENS: get "/tokens", Needs::Some(Role::AppRead), () => Vec<Token>;
+    /// Revoke a token by id or name. With the query `descendants`, also revoke the tokens and keys that it created, and theirs.
+    TOKEN_DELETE: delete "/tokens/:token" ["descendants"], Needs::Some(Role::AppRead), () => RevokedToken;
+    /// List the users, with those of their roles that the caller could have given.
+    USERS: get "/users", Needs::Some(Role::AppAdmin), () => Vec<User>;
+    /// Create a user, or find the one of that name, and return an invitation link for a passkey.
+    USER_INVITE: post "/users", Needs::Cluster, NewUser => UserInvitation;
+    /// Get a user with their credentials and traces. `:user` is a name, or `current`. Another user needs the role `cluster-admin`.
+    USER: get "/users/:user", Needs::Some(Role::AppRead), () => UserDetail;
+    /// Remove a user, which ends their tokens, keys and sessions at once. The identity provider no longer admits them.
+    USER_DELETE: delete "/users/:user", Needs::Cluster, () => UserDetail;
+    /// Give a user a role, or take it away. The caller must administer its scopes.
+    USER_ROLE_SET: put "/users/:user/roles", Needs::Some(Role::AppAdmin), RoleChange => User;
+    /// Give tokens and keys of the team to a user. They then have at most the user's permissions, and end with the user.
+    USER_ASSIGN: post "/users/:user/credentials", Needs::Cluster, Assignment => Holdings;
+    /// Get the challenge for a further passkey. The caller must be a user's browser that has a passkey.
+    PASSKEY_START: post "/passkeys/start", Needs::Some(Role::AppRead), PasskeyStart => PasskeyChallenge;
+    /// Add a passkey.
+    PASSKEY_CREATE: post "/passkeys", Needs::Some(Role::AppRead), PasskeyResponse => Passkey;
+    /// Remove one of the caller's passkeys.
+    PASSKEY_DELETE: delete "/passkeys/:passkey", Needs::Some(Role::AppRead), () => Deleted;
+    /// Approve a login of the CLI, which can then fetch a token within ten minutes. The caller must be a user's browser.
+    DEVICE_APPROVE: post "/login-approvals", Needs::Some(Role::AppRead), DeviceApproval => ();
+    /// Get the token of an approved login, once; null until it is approved.
+    SIGN_IN_DEVICE: post "/sign-in/device", Needs::Nothing, DeviceSignIn => Option<MadeToken>;
+    /// Get the challenge for a sign-in with a passkey, or for the first passkey of an invitation.
+    SIGN_IN_PASSKEY_START: post "/sign-in/passkey/start", Needs::Nothing, PasskeyStart => PasskeyChallenge;
+    /// Exchange the response to that challenge for a session.
+    SIGN_IN_PASSKEY: post "/sign-in/passkey", Needs::Nothing, PasskeyResponse => CreatedSession;
     /// Create a session with the caller's permissions. It ends after 12 hours, or with the caller's token.
     SESSION_CREATE: post "/sessions", Needs::Some(Role::AppRead), NewSession => CreatedSession;
     /// List the caller's sessions. An admin also gets those whose permissions it includes.
@@ -722,6 +753,8 @@ endpoints! {
     OIDC: get "/oidc", Needs::Cluster, () => OidcStatus;
     /// Replace the OpenID Connect settings, if the provider responds. The sessions of the earlier settings end.
     OIDC_SET: put "/oidc", Needs::Cluster, OidcSettings => OidcStatus;
+    /// Add an OpenID rule, or remove those for some users. It applies at once, also to the users who are signed in.
+    OIDC_RULE_SET: put "/oidc/rules", Needs::Cluster, OidcRuleChange => OidcStatus;
     /// Turn OpenID Connect off. Its sessions end.
     OIDC_DELETE: delete "/oidc", Needs::Cluster, () => OidcStatus;
     /// Get the caller's identity and permissions.

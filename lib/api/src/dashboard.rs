@@ -21,6 +21,12 @@ pub const PORT: u16 = 8080;
 /// The path of sign-in links. The code follows as the fragment, which browsers do not send.
 pub const LINK_PATH: &str = "/sign-in/link";
 
+/// The path of invitation links.
+pub const INVITATION_PATH: &str = "/sign-in/invitation";
+
+/// The page at which a user approves a login of the CLI. The query `code` fills its form.
+pub const DEVICE_PATH: &str = "/device";
+
 /// The path to which an OpenID provider returns the browser.
 pub const OIDC_PATH: &str = "/sign-in/oidc";
 
@@ -46,6 +52,9 @@ pub struct SessionRecord {
     pub parent: SessionParent,
     /// Whether it is a link, whose secret can only be exchanged for a session.
     pub is_link: bool,
+    /// The user who signed in with a passkey or at the provider, and whose current permissions it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<types::UserId>,
 }
 
 /// The credential behind a session. Sessions with equal parents belong to the same user.
@@ -56,6 +65,8 @@ pub enum SessionParent {
     Host(String),
     /// A token, by id.
     Token(types::KeyId),
+    /// A passkey, by id.
+    Passkey(String),
     /// A user of the OpenID provider.
     Oidc {
         /// The [`OidcRecord::id`] of the settings that admitted the user.
@@ -72,8 +83,11 @@ pub struct OidcRecord {
     pub id: String,
     /// The settings as given. The client secret is sealed.
     pub settings: OidcSettings,
-    /// The grant of each rule, with the ids of its apps.
+    /// The grant of each rule, with the ids of its apps and without its projects.
     pub grants: Vec<Grant>,
+    /// The number of changes that may have taken a role from somebody.
+    #[serde(default)]
+    pub revocations: u64,
 }
 
 /// Whether a host name, with or without a port, always means the browser's own machine.

@@ -6,9 +6,9 @@
 use store_client::index::Index;
 use store_client::{StoreClient, StoreError};
 use types::AppId;
-use types::access::{Grant, Role};
+use types::access::{Grant, Ownership, Role};
 use types::app::{App, Artifact, Event, ImageScope, SshKey};
-use types::compose::META_PROJECT;
+use types::compose::{META_ENVIRONMENT, META_PROJECT, base_name};
 use types::provider::Resource;
 use types::route::Route;
 use types::sink::Sink;
@@ -44,9 +44,11 @@ pub const PREVIEWS: Index<App> = Index::new("objects/index/previews/", |app| {
         .collect()
 });
 
-/// Apps by the [`project_key`] of their Compose project.
+/// Apps by the [`project_key`] of their Compose project, and those of a named environment also by its [`environments_key`].
 pub const PROJECT_APPS: Index<App> = Index::new("objects/index/project-apps/", |app| {
-    Vec::from_iter(app.meta.get(META_PROJECT).map(|name| project_key(name)))
+    let Some(name) = app.meta.get(META_PROJECT) else { return Vec::new() };
+    let base = Some(base_name(name, app.meta.get(META_ENVIRONMENT).map(String::as_str))).filter(|base| base != name);
+    base.map(environments_key).into_iter().chain([project_key(name)]).collect()
 });
 
 /// Routes by their app.
@@ -90,12 +92,13 @@ pub const UPLOADS_BY_APP: Index<PushedLayer> =
         _ => vec![NO_APP.to_owned()],
     });
 
-/// Tokens by the [`holder`] of their grant.
+/// Tokens by their [`holders`].
 pub const TOKENS_BY_HOLDER: Index<TokenRecord> =
-    Index::new("objects/index/holder-tokens/", |record| vec![holder(&record.token.grant)]);
+    Index::new("objects/index/holder-tokens/", |record| holders(&record.token.grant, &record.token.ownership));
 
-/// SSH keys by the [`holder`] of their grant.
-pub const KEYS_BY_HOLDER: Index<SshKey> = Index::new("objects/index/holder-keys/", |key| vec![holder(&key.grant)]);
+/// SSH keys by their [`holders`].
+pub const KEYS_BY_HOLDER: Index<SshKey> =
+    Index::new("objects/index/holder-keys/", |key| holders(&key.grant, &key.ownership));
 
 /// Log sinks by their app, or [`NO_APP`].
 pub const SINKS_BY_APP: Index<Sink> = Index::new("objects/index/app-sinks/", |sink| vec![app_key(sink.app.as_ref())]);
@@ -132,6 +135,12 @@ pub fn project_key(name: &str) -> String {
     format!("={}", name.chars().take(100).collect::<String>().replace('/', "_"))
 }
 
+/// The key of the environments of a project, other than production.
+#[must_use]
+pub fn environments_key(name: &str) -> String {
+    format!("+{}", project_key(name))
+}
+
 /// The key of an app's own images.
 #[must_use]
 pub fn images_key(app: &AppId) -> String {
@@ -151,6 +160,19 @@ pub fn holder(grant: &Grant) -> String {
         _ if grant.role == Role::ClusterAdmin || grant.is_metrics() => ":cluster".to_owned(),
         app => app_key(app),
     }
+}
+
+/// The key of the credentials that end with a user or a token.
+#[must_use]
+pub fn owner(ownership: &Ownership) -> Option<String> {
+    let user = ownership.user_id.as_ref().map(|id| format!(":user:{id}"));
+    user.or_else(|| ownership.parent_token.as_ref().map(|id| format!(":token:{id}")))
+}
+
+/// The keys of a credential: its [`owner`], and its [`holder`] unless it is a user's.
+#[must_use]
+pub fn holders(grant: &Grant, ownership: &Ownership) -> Vec<String> {
+    owner(ownership).into_iter().chain(ownership.user_id.is_none().then(|| holder(grant))).collect()
 }
 
 /// Repair all indexes; returns the number of entries that were added or deleted.

@@ -30,6 +30,7 @@ pub mod releases;
 pub mod router;
 pub mod sink_destination;
 pub mod upgrade;
+pub mod users;
 
 pub use host_api::{
     blobs, build, cell, datastore, discovery, host, keyring, logs, metrics, paths, scheduling, stamp, standbys, trust,

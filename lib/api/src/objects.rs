@@ -83,7 +83,7 @@ pub const BUILDS: Table<Build> = Table::new("objects/builds/");
 
 /// Tokens, by id.
 pub const TOKENS: Table<TokenRecord> = Table::new("objects/tokens/").indexed(&[indexes::TOKENS_BY_HOLDER]);
-/// Token ids, by name.
+/// Token ids, by name. The name of a token that a user created follows the user's id and a colon.
 pub const TOKEN_NAMES: Table<KeyId> = Table::new("objects/token-names/");
 /// When keys and tokens were last used, by id, in Unix milliseconds.
 pub const USED: Table<u64> = Table::new("objects/used/");

@@ -201,7 +201,7 @@ impl<S: Send + Sync + 'static> Service<S> {
         shutdown.wait_readable(stream.as_fd(), IDLE_TIMEOUT) || (self.is_replaceable && shutdown.asked() && arrives())
     }
 
-    /// Authenticate and authorize each call with `gate`, and again every ten seconds while it lasts. Without this, every client of
+    /// Authenticate and authorize each call with `gate`, and again every three seconds while it lasts. Without this, every client of
     /// the socket is root.
     #[must_use]
     pub fn guarded(

@@ -43,6 +43,9 @@ pub struct Token {
     /// The token's permissions.
     #[serde(flatten)]
     pub grant: Grant,
+    /// The token's owner.
+    #[serde(flatten)]
+    pub ownership: Ownership,
     /// Creation time (RFC 3339).
     #[serde(default)]
     pub created_at: Option<String>,

@@ -547,6 +547,12 @@ pub struct SshKey {
     /// The key's permissions.
     #[serde(flatten)]
     pub grant: Grant,
+    /// The key's owner.
+    #[serde(flatten)]
+    pub ownership: crate::access::Ownership,
+    /// The caller that registered the key. It is empty if an earlier version did.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub created_by: String,
     /// Creation time (RFC 3339).
     #[serde(default)]
     pub created_at: Option<String>,

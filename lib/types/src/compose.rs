@@ -50,6 +50,12 @@ pub const META_DEFAULT: &str = "compose.default.";
 /// The config variable of a project's own app with the environment that its repository deploys.
 pub const ENVIRONMENT: &str = "SLIPWAY_ENVIRONMENT";
 
+/// The name of a project without the suffix of its environment.
+#[must_use]
+pub fn base_name<'a>(project: &'a str, environment: Option<&str>) -> &'a str {
+    environment.and_then(|name| project.strip_suffix(name)?.strip_suffix('-')).unwrap_or(project)
+}
+
 /// The project whose own app this is.
 #[must_use]
 pub fn home_of(app: &App) -> Option<&String> {

@@ -4,18 +4,21 @@
 //! endpoint over TLS, which takes the place of its signature (OpenID Connect Core 3.1.3.7). A token from a client is never accepted.
 
 mod claims;
+mod enrolment;
 
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::controller::{
-    CreatedSession, OidcSettings, OidcSignIn, OidcStart, OidcStatus, Restored, SignInMethod, SignInOptions,
+    CreatedSession, OidcRule, OidcRuleChange, OidcSettings, OidcSignIn, OidcStart, OidcStatus, Restored, SignInMethod,
+    SignInOptions,
 };
-use api::dashboard::{OIDC, OIDC_OWNER, OIDC_PATH, OidcRecord, SessionParent, is_localhost};
+use api::dashboard::{OIDC, OIDC_OWNER, OIDC_PATH, OidcRecord, SessionParent};
 use api::keyring::Confidential;
 use api::objects::LATEST;
 use api::operator::{FETCH, Fetch};
+use api::users::{Scope, USERS};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use rpc::Client;
 use rpc::client::with_query;
@@ -24,16 +27,18 @@ use rpc_server::serve::Call;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
-use types::access::Principal;
+use types::access::{Grant, Principal};
 use types::{ApiError, Code};
 
 use self::claims::Claims;
+use super::delegation;
 use super::sessions::Applicant;
-use super::tokens;
-use crate::limits::{OIDC_REQUESTS_MAX, OIDC_RULES_MAX};
+use crate::limits::{LAPSE_DAYS_MAX, OIDC_REQUESTS_MAX, OIDC_RULES_MAX};
 use crate::records::change::{Change, json};
+use crate::records::dashboard::{self, secure_host};
 use crate::records::state::Controller;
-use crate::records::{audit, dashboard, secrets};
+use crate::records::users::{self, rules, scopes};
+use crate::records::{audit, credentials, secrets};
 
 /// The time for which a discovery document is used. Anybody can start a sign-in, and must not cause a request each time.
 const DISCOVERY_REUSE: Duration = Duration::from_secs(60);
@@ -58,13 +63,6 @@ struct Tokens {
     access_token: String,
 }
 
-/// The host and port of a URL with HTTPS, or of one on localhost.
-fn secure_host(url: &str) -> Option<&str> {
-    let (scheme, rest) = url.split_once("://").filter(|_| url.bytes().all(|byte| byte.is_ascii_graphic()))?;
-    let host = rest.split(['/', '?', '#']).next().filter(|host| !host.is_empty() && !host.contains(['@', '\\']))?;
-    (scheme == "https" || (scheme == "http" && is_localhost(host))).then_some(host)
-}
-
 fn provider_error(message: String) -> ApiError {
     ApiError::new(Code::PreconditionFailed, message)
         .hint("a cluster-admin can compare `slipway dashboard oidc` with the client's settings at the provider")
@@ -85,8 +83,9 @@ fn fetch<T: DeserializeOwned>(controller: &Controller, settings: &OidcSettings, 
     let response = response.ok_or_else(busy)??;
     if response.status != 200 {
         let body: serde_json::Value = serde_json::from_str(&response.body.0).unwrap_or_default();
-        let reason = body["error_description"].as_str().or(body["error"].as_str()).unwrap_or("no reason given");
-        let reason = os::text::printable(reason, 200);
+        let reason =
+            Vec::from_iter(["error", "error_description"].iter().filter_map(|name| body[name].as_str())).join(": ");
+        let reason = os::text::printable(if reason.is_empty() { "no reason given" } else { &reason }, 200);
         return Err(provider_error(format!("{url} responded with status {}: {reason}", response.status)));
     }
     // The parser's message may quote a token.
@@ -119,10 +118,6 @@ fn discover(controller: &Controller, record: &OidcRecord) -> Result<Provider, Ap
     Ok(provider)
 }
 
-fn stored(controller: &Controller) -> Result<Option<OidcRecord>, ApiError> {
-    Ok(OIDC.get(&controller.store, &[LATEST])?.map(|row| row.value))
-}
-
 /// The settings with the client secret in plain text.
 pub(crate) fn opened(controller: &Controller, mut record: OidcRecord) -> Result<OidcRecord, ApiError> {
     secrets::open_texts(controller, OIDC_OWNER, std::iter::once(&mut record.settings.client_secret.0))?;
@@ -132,18 +127,18 @@ pub(crate) fn opened(controller: &Controller, mut record: OidcRecord) -> Result<
 /// The settings for a sign-in that returns to `redirect_uri`, which must be the dashboard's.
 fn for_sign_in(controller: &Controller, redirect_uri: &str) -> Result<OidcRecord, ApiError> {
     let off = || ApiError::new(Code::NotFound, "OpenID Connect is off").hint("sign in with `slipway dashboard`");
-    let record = stored(controller)?.ok_or_else(off)?;
-    let host = secure_host(redirect_uri).filter(|host| redirect_uri.ends_with(&format!("://{host}{OIDC_PATH}")));
-    let name = host.and_then(|host| host.split(':').next());
-    if !dashboard::addresses(controller)?.iter().any(|address| Some(address.domain.as_str()) == name) {
-        return Err(ApiError::invalid("redirect_uri", "is not an address of the dashboard"));
-    }
+    let record = users::oidc(&controller.store)?.ok_or_else(off)?;
+    dashboard::own_name(controller, "redirect_uri", redirect_uri, OIDC_PATH)?;
     Ok(record)
 }
 
 /// `GET /sign-in`
 pub(crate) fn options(controller: &Controller) -> Result<SignInOptions, ApiError> {
-    Ok(SignInOptions { oidc_issuer: stored(controller)?.map(|record| record.settings.issuer) })
+    Ok(SignInOptions {
+        oidc_issuer: users::oidc(&controller.store)?.map(|record| record.settings.issuer),
+        has_users: USERS.count(&controller.store, &[])? > 0,
+        dashboard: dashboard::address(controller).ok().map(|address| address.origin),
+    })
 }
 
 /// `POST /sign-in/oidc/start`
@@ -181,22 +176,33 @@ fn redeem(
     provider: &Provider,
     request: &OidcSignIn,
 ) -> Result<Tokens, ApiError> {
-    let mut fields = vec![
-        ("grant_type", "authorization_code"),
-        ("code", request.code.0.as_str()),
-        ("redirect_uri", &request.redirect_uri),
-        ("code_verifier", &request.verifier.0),
-    ];
-    let mut authorization = None;
-    // Providers disagree about the encoding of a secret in the header, so the form is preferred.
-    if provider.token_endpoint_auth_methods_supported.iter().any(|method| method == "client_secret_post") {
-        fields.extend([("client_id", settings.client_id.as_str()), ("client_secret", &settings.client_secret.0)]);
-    } else {
-        let login = format!("{}:{}", percent_encode(&settings.client_id), percent_encode(&settings.client_secret.0));
-        authorization = Some(Confidential(format!("Basic {}", BASE64.encode(login.as_bytes()))));
-    }
-    let form = Some(Confidential(form(&fields)));
-    fetch(controller, settings, Fetch { url: provider.token_endpoint.clone(), authorization, form, ..Fetch::default() })
+    let attempt = |in_form: bool| {
+        let mut fields = vec![
+            ("grant_type", "authorization_code"),
+            ("code", request.code.0.as_str()),
+            ("redirect_uri", &request.redirect_uri),
+            ("code_verifier", &request.verifier.0),
+        ];
+        let mut authorization = None;
+        if in_form {
+            fields.extend([("client_id", settings.client_id.as_str()), ("client_secret", &settings.client_secret.0)]);
+        } else {
+            let login =
+                format!("{}:{}", percent_encode(&settings.client_id), percent_encode(&settings.client_secret.0));
+            authorization = Some(Confidential(format!("Basic {}", BASE64.encode(login.as_bytes()))));
+        }
+        let form = Some(Confidential(form(&fields)));
+        fetch(
+            controller,
+            settings,
+            Fetch { url: provider.token_endpoint.clone(), authorization, form, ..Fetch::default() },
+        )
+    };
+    // Providers disagree about the encoding of a secret in the header, so the form is preferred. They list the methods of all
+    // clients, though, and this one may be registered for the other.
+    let in_form = provider.token_endpoint_auth_methods_supported.iter().any(|method| method == "client_secret_post");
+    attempt(in_form)
+        .or_else(|error| if error.message.contains(": invalid_client") { attempt(!in_form) } else { Err(error) })
 }
 
 /// `POST /sign-in/oidc`
@@ -209,28 +215,43 @@ pub(crate) fn finish(controller: &Controller, call: &Call, request: &OidcSignIn)
     let now_s = os::clock::wall().unix_millis() / 1_000;
     let mut claims = Claims::of_id_token(&tokens.id_token, &provider.issuer, &settings.client_id, &nonce, now_s)
         .map_err(|rule| provider_error(format!("the provider's ID token {rule}")))?;
-    if let Some(url) = provider.userinfo_endpoint.filter(|_| claims.needs_more(settings)) {
+    let is_needed = claims.needs_more(settings);
+    if let Some(url) = provider.userinfo_endpoint.filter(|_| is_needed || claims.lacks_verification(settings)) {
         let authorization = Some(Confidential(format!("Bearer {}", tokens.access_token)));
-        claims.add(fetch(controller, settings, Fetch { url, authorization, ..Fetch::default() })?);
+        match fetch(controller, settings, Fetch { url, authorization, ..Fetch::default() }) {
+            Ok(info) => claims.add(info),
+            Err(error) if is_needed => return Err(error),
+            Err(error) => log::warn!(error:% = error; "failed to get the user info"),
+        }
     }
-    let name = format!("user {}", os::text::printable(claims.name(), 100));
-    let Some(grant) = claims.grant(settings, &record.grants) else {
-        let error = ApiError::new(Code::Forbidden, format!("{name} has no role in this cluster"))
-            .hint("a cluster-admin can add a rule for one of your groups, or for your verified e-mail address");
-        audit::refused(controller, &Principal { name, ..call.by().clone() }, call, &error);
-        return Err(error);
-    };
-    let parent = SessionParent::Oidc { settings: record.id.clone(), subject: claims.subject().to_owned() };
-    let user = Principal::new(&name, grant);
+    let store = &controller.store;
+    let identity = claims.identity(settings, os::clock::wall().unix_millis());
+    let enrol = || enrolment::enrol(store, &record, &claims, &identity);
+    let admitted = enrol().and_then(|(_, user)| Ok((credentials::person(store, &user, None)?, user)));
+    let (user, drafted) = admitted.inspect_err(|error| {
+        if error.code == Code::Forbidden {
+            let name =
+                format!("user {}", os::text::printable(identity.address.as_deref().unwrap_or(claims.name()), 100));
+            audit::refused(controller, &Principal { name, ..call.by().clone() }, call, error);
+        }
+    })?;
+    let parent = SessionParent::Oidc { settings: record.id.clone(), subject: identity.subject.clone() };
     let applicant = Applicant { user, parent, method: SignInMethod::Oidc, client: &request.client };
-    applicant.sign_in(controller, call, || Ok(Change::new()))
+    applicant.sign_in(controller, call, || {
+        let (old, mut user) = enrol()?;
+        if old.as_ref().is_some_and(|old| old.id != drafted.id) {
+            return Err(ApiError::new(Code::Conflict, "the user was created during this sign-in").hint("sign in again"));
+        }
+        user.id = drafted.id.clone();
+        Ok(users::put(Change::new(), old.as_ref(), &user))
+    })
 }
 
 /// `GET /oidc`
 pub(crate) fn status(controller: &Controller) -> Result<OidcStatus, ApiError> {
-    let address = dashboard::addresses(controller).ok().and_then(|all| all.into_iter().next());
+    let address = dashboard::address(controller).ok();
     Ok(OidcStatus {
-        settings: stored(controller)?.map(|record| without_secret(&record)),
+        settings: users::oidc(&controller.store)?.map(|record| without_secret(&record)),
         redirect_uri: address.map(|address| address.origin + OIDC_PATH),
     })
 }
@@ -249,10 +270,13 @@ fn validate(settings: &OidcSettings) -> Result<(), ApiError> {
     if !settings.scopes.is_empty() && !settings.scopes.iter().any(|scope| scope == "openid") {
         return Err(ApiError::invalid("scopes", "must include openid"));
     }
-    if !(1..=OIDC_RULES_MAX).contains(&settings.rules.len()) {
-        return Err(ApiError::invalid("rules", &format!("must have 1 to {OIDC_RULES_MAX} entries")));
+    if settings.lapse_days.is_some_and(|days| !(1..=LAPSE_DAYS_MAX).contains(&days)) {
+        return Err(ApiError::invalid("lapse_days", &format!("must be 1 to {LAPSE_DAYS_MAX}")));
     }
-    match settings.rules.iter().find(|rule| !claims::is_users(&rule.users)) {
+    if settings.rules.len() > OIDC_RULES_MAX {
+        return Err(ApiError::invalid("rules", &format!("may have at most {OIDC_RULES_MAX} entries")));
+    }
+    match settings.rules.iter().find(|rule| !rules::is_users(&rule.users)) {
         Some(rule) => Err(ApiError::invalid(
             "rules",
             &format!("has {:?}, which is not group:NAME, an address or *@DOMAIN", rule.users),
@@ -264,24 +288,67 @@ fn validate(settings: &OidcSettings) -> Result<(), ApiError> {
 /// `PUT /oidc`
 pub(crate) fn set(controller: &Controller, call: &Call, settings: OidcSettings) -> Result<OidcStatus, ApiError> {
     validate(&settings)?;
-    if call.by().ends_ms > 0 {
-        let error =
-            ApiError::new(Code::Forbidden, format!("{} expires, and the roles of these rules do not", call.by().name));
-        return Err(error.hint("set them on a host, or with a token that does not expire"));
-    }
-    let grants = settings.rules.iter().map(|rule| tokens::grant(controller, call, rule.role, &rule.apps));
-    let grants = grants.collect::<Result<_, _>>()?;
-    let record = OidcRecord { id: os::entropy::uuid(), settings, grants };
+    delegation::check_lasting(call.by())?;
+    let grants = settings.rules.iter().map(|rule| grant(controller, call, rule)).collect::<Result<_, _>>()?;
+    let revocations = users::oidc(&controller.store)?.map_or(0, |old| old.revocations + 1);
+    let record = OidcRecord { id: os::entropy::uuid(), settings, grants, revocations };
     discover(controller, &record)?;
     store(controller, call, record)?;
     status(controller)
 }
 
+/// The grant of a rule. Its projects are resolved with each request instead.
+fn grant(controller: &Controller, call: &Call, rule: &OidcRule) -> Result<Grant, ApiError> {
+    scopes::check_role(&controller.store, rule.role, &rule.apps)?;
+    let mut parts = Vec::from_iter(rule.apps.is_empty().then(|| Grant::new(rule.role, [])));
+    for name in &rule.apps {
+        if let Scope::App(id) = scopes::find(&controller.store, call.by(), name)?.0 {
+            parts.push(Grant::new(rule.role, [id]));
+        }
+    }
+    Ok(Grant::union(parts))
+}
+
+/// `PUT /oidc/rules`
+pub(crate) fn set_rule(controller: &Controller, call: &Call, change: &OidcRuleChange) -> Result<OidcStatus, ApiError> {
+    controller.writer.commit(call, || {
+        let off = || {
+            ApiError::new(Code::NotFound, "OpenID Connect is off")
+                .hint("`slipway dashboard oidc` shows how to set it up")
+        };
+        let mut record = users::oidc(&controller.store)?.ok_or_else(off)?;
+        let mut all = Vec::from_iter(record.settings.rules.drain(..).zip(record.grants.drain(..)));
+        let count = all.len();
+        all.retain(|(rule, _)| match change {
+            OidcRuleChange::Add(new) => (&rule.users, &rule.apps) != (&new.users, &new.apps),
+            OidcRuleChange::Remove(users) => rule.users != *users,
+        });
+        record.revocations += u64::from(all.len() < count);
+        match change {
+            OidcRuleChange::Add(rule) => {
+                delegation::check_lasting(call.by())?;
+                all.push((rule.clone(), grant(controller, call, rule)?));
+            }
+            OidcRuleChange::Remove(users) if all.len() == count => {
+                return Err(ApiError::not_found("rule for", users).hint("`slipway dashboard oidc` lists the rules"));
+            }
+            OidcRuleChange::Remove(_) => {}
+        }
+        (record.settings.rules, record.grants) = all.into_iter().unzip();
+        validate(&record.settings)?;
+        Ok((put(&record), ()))
+    })?;
+    status(controller)
+}
+
+fn put(record: &OidcRecord) -> Change {
+    let change = Change::new().with(|txn| OIDC.put_in(txn, &[LATEST], record));
+    change.tell(None, "oidc", LATEST, json(&without_secret(record)))
+}
+
 fn store(controller: &Controller, call: &Call, mut record: OidcRecord) -> Result<(), ApiError> {
     secrets::seal_texts(controller, OIDC_OWNER, std::iter::once(&mut record.settings.client_secret.0))?;
-    let change = Change::new().with(|txn| OIDC.put_in(txn, &[LATEST], &record));
-    let change = change.tell(None, "oidc", LATEST, json(&without_secret(&record)));
-    controller.writer.commit(call, || Ok((change.clone(), ()))).map(drop)
+    controller.writer.commit(call, || Ok((put(&record), ()))).map(drop)
 }
 
 /// `DELETE /oidc`
@@ -294,7 +361,7 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<OidcStatus,
 /// Take the settings of a backup, unless this cluster has its own.
 pub(crate) fn restore(controller: &Controller, call: &Call, record: &OidcRecord) -> Result<Restored, ApiError> {
     validate(&record.settings)?;
-    if stored(controller)?.is_none() {
+    if users::oidc(&controller.store)?.is_none() {
         store(controller, call, record.clone())?;
     }
     Ok(Restored::default())

@@ -3,21 +3,23 @@
 use std::sync::PoisonError;
 
 use api::controller::{CURRENT, CreatedSession, Deleted, LinkSignIn, NewSession, Session, SignInLink, SignInMethod};
-use api::dashboard::{APP, LINK_PATH, SESSIONS, SessionParent, SessionRecord};
+use api::dashboard::{LINK_PATH, SESSIONS, SessionParent, SessionRecord};
 use api::keyring::Confidential;
 use os::clock::WallTime;
 use rpc_server::serve::Call;
 use stdx::IntoTree as _;
+use store_client::StoreClient;
 use types::access::{Grant, Principal, Role};
 use types::{ApiError, Code, KeyId};
 
-use super::Credential;
+use super::bearer::Credential;
 use crate::limits::{
     LINK_LASTS_MS, SESSION_LASTS_MS, SESSIONS_MAX, SESSIONS_PER_APP_MAX, SESSIONS_PER_USER_MAX, SIGN_INS_PER_MINUTE_MAX,
 };
 use crate::records::change::{self, By, Caller, Change, json};
+use crate::records::ids::digest;
 use crate::records::state::Controller;
-use crate::records::{dashboard, sessions};
+use crate::records::{dashboard, sessions, users};
 
 /// The ended sessions that are removed with each new one.
 const PRUNED_MAX: usize = 20;
@@ -62,9 +64,10 @@ impl Applicant<'_> {
             expires_at: WallTime::from_unix_millis(expires_ms).to_string(),
             is_current: false,
         };
-        let proof = sessions::proof(&secret);
+        let proof = digest(&secret);
+        let user = self.user.origin.ownership.user_id.clone().filter(|_| self.user.origin.is_person);
         (
-            SessionRecord { session, proof, expires_ms, parent: self.parent.clone(), is_link: false },
+            SessionRecord { session, proof, expires_ms, parent: self.parent.clone(), is_link: false, user },
             Confidential(secret),
         )
     }
@@ -129,6 +132,16 @@ fn applicant<'a>(call: &Call, method: SignInMethod, client: &'a str) -> Result<A
     Ok(Applicant { user: call.by().clone(), parent, method, client })
 }
 
+/// The user behind a browser that has signed in with a passkey or at the provider.
+pub(super) fn person(store: &StoreClient, call: &Call) -> Result<api::users::UserRecord, ApiError> {
+    let origin = &call.by().origin;
+    let id = origin.ownership.user_id.as_ref().filter(|_| origin.is_person).ok_or_else(|| {
+        ApiError::new(Code::PreconditionFailed, format!("this needs the browser of a user, and not {}", call.by().name))
+            .hint("sign in to the dashboard with a passkey or through the identity provider")
+    })?;
+    users::get(store, id)
+}
+
 /// `POST /sessions`
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewSession) -> Result<CreatedSession, ApiError> {
     applicant(call, SignInMethod::Token, &new.client)?.sign_in(controller, call, || Ok(Change::new()))
@@ -139,24 +152,8 @@ pub(crate) fn create_link(controller: &Controller, call: &Call) -> Result<SignIn
     let applicant = applicant(call, SignInMethod::Link, "")?;
     applicant.admit(controller)?;
     let (record, code) = applicant.record(LINK_LASTS_MS);
-    let address = dashboard::addresses(controller)?.into_iter().next().ok_or_else(|| {
-        ApiError::new(Code::NotFound, "the dashboard has no route")
-            .hint(format!("`slipway route add DOMAIN --service {APP} --app {APP}` adds one"))
-    })?;
-    let app = dashboard::app(&controller.store)?.id;
-    let is_up = controller.view.up_counts(&controller.store, [&app].into_iter())?.iter().any(|up| !up.is_empty());
-    let warning = match (is_up, address.lacks_certificate) {
-        (false, _) => Some(format!("the dashboard is not running: `slipway ps --app {APP}` shows why")),
-        (true, true) => Some(format!(
-            "{} has no certificate, so the link works only behind a proxy with HTTPS; `slipway acme on` gets one",
-            address.domain
-        )),
-        (true, false) if address.origin.starts_with("http:") && dashboard::has_tcp_routes(&controller.store)? => Some(
-            "a browser on a host also sends its session to the TCP routes of apps: use `ssh -L`, or a domain with HTTPS"
-                .to_owned(),
-        ),
-        (true, false) => None,
-    };
+    let address = dashboard::address(controller)?;
+    let warning = dashboard::warning(controller, &address)?;
     let record = SessionRecord { is_link: true, ..record };
     controller.writer.commit(call, || Ok((add(controller, Change::new(), &record)?, ())))?;
     let url = Confidential(format!("{}{LINK_PATH}#{}", address.origin, code.0));
@@ -193,14 +190,21 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Session>,
         Credential::Token(id) => (None, Some(SessionParent::Token(id))),
         Credential::None => (None, None),
     };
-    let grant = &call.by().grant;
+    let by = call.by();
+    let administered = Some(by.grant.at_least(Role::AppAdmin)).filter(|grant| grant.role >= Role::AppAdmin);
     let mut visible = Vec::new();
     for record in rows.into_iter().map(|row| row.value).filter(|record| !record.is_link) {
-        let is_administered = grant.role >= Role::AppAdmin && grant.includes(&record.session.grant);
-        if (is_administered || own.as_ref() == Some(&record.parent))
-            && sessions::user(&controller.store, &record)?.is_some()
-        {
-            visible.push(Session { is_current: current.as_ref() == Some(&record.session.id), ..record.session });
+        let is_whole = by.origin.ownership.role_max == Some(Role::ClusterAdmin);
+        let is_own = own.as_ref() == Some(&record.parent);
+        // A session's user is read only if the caller may have a claim to it.
+        if !is_own && !is_whole && !administered.as_ref().is_some_and(|grant| grant.includes(&record.session.grant)) {
+            continue;
+        }
+        let Some(user) = sessions::user(&controller.store, &record)? else { continue };
+        let is_same_user = is_whole && user.origin.ownership.user_id == by.origin.ownership.user_id;
+        if is_own || is_same_user || administered.as_ref().is_some_and(|grant| grant.includes(&user.grant)) {
+            let is_current = current.as_ref() == Some(&record.session.id);
+            visible.push(Session { is_current, grant: user.grant, ..record.session });
         }
     }
     Ok(visible)

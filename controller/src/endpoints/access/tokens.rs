@@ -1,67 +1,48 @@
-//! Creates, lists and revokes tokens. A token can create others with at most its own permissions.
+//! Creates, lists and revokes tokens.
 
-use api::controller::{Deleted, MadeToken, NewToken, Whoami};
-use api::indexes::{TOKENS_BY_HOLDER, holder};
+use api::controller::{Deleted, Holdings, MadeToken, NewToken, RevokedToken, Whoami};
+use api::indexes::{TOKENS_BY_HOLDER, holders, owner};
 use api::objects::{TOKEN_NAMES, TOKENS, TokenRecord, USED};
 use os::clock::WallTime;
 use rpc_server::serve::Call;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use store_client::StoreClient;
-use store_client::index::Index;
-use store_client::table::{Row, Table};
-use types::access::{Grant, METRICS_SCOPE, Principal, Role, Token};
-use types::{ApiError, Code, Fault, KeyId};
+use types::access::{Grant, METRICS_SCOPE, Ownership, Principal, Role, Token};
+use types::{ApiError, Code, KeyId};
 
-use crate::changes::credentials::{is_expired_token, remove_token};
-use crate::endpoints::access;
-use crate::limits::{TOKEN_LASTS_MAX, TOKEN_NAME_CHARS_MAX, TOKENS_MAX};
-use crate::records::change::{Change, json, now_text};
+use super::bearer::MARK;
+use super::delegation::{self, Reach};
+use super::holdings;
+use crate::changes::credentials::{name_key, put_token, remove_token};
+use crate::limits::{OWNED_CREDENTIALS_MAX, TOKEN_NAME_CHARS_MAX, TOKENS_MAX};
+use crate::records::change::{Change, now_text};
+use crate::records::credentials::{self, is_expired_token};
+use crate::records::ids::digest;
 use crate::records::index::Lookup;
 use crate::records::permissions;
 use crate::records::state::Controller;
 
-/// The grant for the given app names. It cannot exceed the caller's own.
-pub(crate) fn grant(controller: &Controller, call: &Call, role: Role, apps: &[String]) -> Result<Grant, ApiError> {
-    let by = call.by();
-    let mut granted = Grant::new(role, []);
-    for name in apps {
-        let app = controller.app(name)?.value;
-        permissions::check(by, Role::AppRead, &app, name)?;
-        if app.is_system() {
-            return Err(ApiError::invalid("apps", &format!("names {name}, a part of the platform"))
-                .hint("system apps require the role cluster-admin"));
-        }
-        granted.apps.insert(app.id);
-    }
-    if role == Role::ClusterAdmin && !apps.is_empty() {
-        return Err(ApiError::invalid("apps", "must be absent for the role cluster-admin, which covers all apps"));
-    }
-    if apps.is_empty() && role != Role::ClusterAdmin {
-        granted.apps.clone_from(&by.grant.apps);
-    }
-    if by.grant.includes(&granted) {
-        return Ok(granted);
-    }
-    let text = format!("{} has the role {} and cannot grant {role}", by.name, by.grant.role);
-    Err(Fault::RoleTooSmall.error(text).hint("ask somebody who has that role"))
-}
-
-fn metrics_grant(call: &Call, new: &NewToken) -> Result<Grant, ApiError> {
-    permissions::need_cluster_admin(call.by(), "a metrics token")?;
+/// The permissions of a metrics token. It is the team's, because monitoring must not end when somebody leaves.
+fn metrics_grant(by: &Principal, new: &NewToken) -> Result<(Grant, Ownership), ApiError> {
+    permissions::need_cluster_admin(by, "a metrics token")?;
     if new.role != Role::AppRead || new.apps.len() > 1 {
         return Err(ApiError::invalid(
             "apps",
             &format!("may name {METRICS_SCOPE} only alone, and with the role app-read"),
         ));
     }
-    Ok(Grant::metrics())
+    Ok((
+        Grant::metrics(),
+        Ownership { is_service: new.service || by.origin.ownership.user_id.is_some(), ..Ownership::default() },
+    ))
+}
+
+pub(super) fn is_name_char(c: char) -> bool {
+    c.is_alphanumeric() || matches!(c, '-' | '_' | '.' | '@')
 }
 
 pub(crate) fn check_name(name: &str) -> Result<(), ApiError> {
     let fits = !name.is_empty() && name.chars().count() <= TOKEN_NAME_CHARS_MAX;
-    let plain = name.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '_' | '.' | '@'));
-    match fits && plain {
+    match fits && name.chars().all(is_name_char) {
         true => Ok(()),
         false => Err(ApiError::invalid(
             "name",
@@ -70,128 +51,160 @@ pub(crate) fn check_name(name: &str) -> Result<(), ApiError> {
     }
 }
 
-/// The expiry time of a new token or key with this lifetime in seconds, if any. It cannot outlast the caller's own credential.
-pub(crate) fn end(by: &Principal, expires_in_s: Option<u64>) -> Result<Option<WallTime>, ApiError> {
-    if expires_in_s.is_some_and(|seconds| seconds == 0 || seconds > TOKEN_LASTS_MAX.as_secs()) {
-        return Err(ApiError::invalid("expires_in_s", &format!("must be 1 to {}", TOKEN_LASTS_MAX.as_secs())));
-    }
-    let now = os::clock::wall().unix_millis();
-    let asked = expires_in_s.map(|seconds| now + seconds * 1000);
-    let makers = Some(by.ends_ms).filter(|end| *end > 0);
-    Ok(asked.into_iter().chain(makers).min().map(WallTime::from_unix_millis))
+/// The record of a new token, and its secret.
+pub(super) fn draft(
+    by: &Principal,
+    name: &str,
+    (grant, ownership): (Grant, Ownership),
+    end: Option<WallTime>,
+) -> (TokenRecord, MadeToken) {
+    let id = KeyId::parse(&os::entropy::uuid()[..8]).expect("hexadecimal digits are an id");
+    let random = os::entropy::secret();
+    let secret = format!("{MARK}{id}_{random}");
+    let token = Token {
+        id,
+        name: name.to_owned(),
+        grant,
+        ownership,
+        created_at: Some(now_text()),
+        created_by: by.name.clone(),
+        expires_at: end.map(|end| end.to_string()),
+        last_used_at: None,
+    };
+    let record =
+        TokenRecord { token: token.clone(), proof: digest(&random), expires_ms: end.map_or(0, WallTime::unix_millis) };
+    (record, MadeToken { token, secret })
 }
 
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewToken) -> Result<MadeToken, ApiError> {
     check_name(&new.name)?;
-    let end = end(call.by(), new.expires_in_s)?;
-    let is_metrics = new.apps.iter().any(|app| app == METRICS_SCOPE);
-    let grant = if is_metrics { metrics_grant(call, new)? } else { grant(controller, call, new.role, &new.apps)? };
-    let id = KeyId::parse(&os::entropy::uuid()[..8]).expect("hexadecimal digits are an id");
-    let (secret, proof) = access::new_secret(&id);
-    let token = Token {
-        id: id.clone(),
-        name: new.name.clone(),
-        grant,
-        created_at: Some(now_text()),
-        created_by: call.by().name.clone(),
-        expires_at: end.map(|end| end.to_string()),
-        last_used_at: None,
+    let by = call.by();
+    let end = delegation::end(by, new.expires_in_s)?;
+    let planned = match new.apps.iter().any(|app| app == METRICS_SCOPE) {
+        true => metrics_grant(by, new)?,
+        false => delegation::plan(controller, by, (new.role, &new.apps), new.service)?,
     };
-    let record = TokenRecord { token: token.clone(), proof, expires_ms: end.map_or(0, WallTime::unix_millis) };
+    let (record, made) = draft(by, &new.name, planned, end);
     while !controller.writer.commit(call, || add_or_make_room(&controller.store, &record))?.0 {}
-    Ok(MadeToken { token, secret })
+    Ok(made)
 }
 
 /// The change that adds a token, and true; or one that removes an expired token that is in its way, and false.
-fn add_or_make_room(store: &StoreClient, record: &TokenRecord) -> Result<(Change, bool), ApiError> {
-    let (name, now) = (&record.token.name, os::clock::wall());
-    if let Some(id) = TOKEN_NAMES.get(store, &[name])? {
+pub(super) fn add_or_make_room(store: &StoreClient, record: &TokenRecord) -> Result<(Change, bool), ApiError> {
+    let (token, now) = (&record.token, os::clock::wall());
+    let name = &token.name;
+    if let Some(id) = TOKEN_NAMES.get(store, &[&name_key(&token.ownership, name)])? {
         let named = TOKENS.get(store, &[id.value.as_str()])?.filter(|row| is_expired_token(&row.value, now));
         let error = ApiError::new(Code::ObjectExists, format!("token {name} already exists"));
         let hint = format!("choose another name, or remove it first: slipway token remove {name}");
         return Ok((remove_token(Change::new(), &named.ok_or_else(|| error.hint(hint))?.value), false));
     }
-    let (by_holder, holder) = (Lookup::new(store, &TOKENS, &TOKENS_BY_HOLDER)?, holder(&record.token.grant));
-    if by_holder.entries(&[&holder])?.len() < TOKENS_MAX {
-        return Ok((add(record), true));
-    }
-    let Some(expired) = by_holder.find(&holder, |row| Ok(is_expired_token(&row.value, now)))? else {
-        let whose = if record.token.grant.apps.is_empty() { "with this scope" } else { "for this app" };
-        let error = ApiError::new(Code::OverLimit, format!("there are {TOKENS_MAX} tokens {whose} already"));
+    let Some((key, max)) = full_limit(store, token)? else { return Ok((add(record), true)) };
+    let Some(expired) =
+        Lookup::new(store, &TOKENS, &TOKENS_BY_HOLDER)?.find(&key, |row| Ok(is_expired_token(&row.value, now)))?
+    else {
+        let whose = match token.grant.apps.is_empty() {
+            _ if max == OWNED_CREDENTIALS_MAX => "of this owner",
+            true => "with this scope",
+            false => "for this app",
+        };
+        let error = ApiError::new(Code::OverLimit, format!("there are {max} tokens {whose} already"));
         return Err(error.hint("remove unused tokens: `slipway token list` shows when each was last used"));
     };
     Ok((remove_token(Change::new(), &expired.value), false))
 }
 
-/// The number of tokens that count against the same limit as one with this grant.
-pub(crate) fn count_beside(store: &StoreClient, grant: &Grant) -> Result<usize, ApiError> {
-    Ok(Lookup::new(store, &TOKENS, &TOKENS_BY_HOLDER)?.entries(&[holder(grant)])?.len())
-}
-
-/// The rows of a table of credentials that may be within `grant`, newest first.
-pub(super) fn candidates<T: Serialize + DeserializeOwned>(
-    store: &StoreClient,
-    table: &Table<T>,
-    by_holder: &Index<T>,
-    grant: &Grant,
-) -> Result<Vec<Row<T>>, ApiError> {
-    let mut rows = match grant.apps.is_empty() || grant.role == Role::ClusterAdmin {
-        true => table.select(store, Some)?,
-        false => {
-            Lookup::new(store, table, by_holder)?.rows(&Vec::from_iter(grant.apps.iter().map(|app| app.as_str())))?
-        }
-    };
-    rows.sort_by_key(|row| std::cmp::Reverse(row.created));
-    Ok(rows)
-}
-
-/// The change that adds a token and gives it its name.
-pub(crate) fn add(record: &TokenRecord) -> Change {
-    let (token, id) = (&record.token, record.token.id.as_str());
-    Change::new()
-        .with(|txn| TOKENS.put_in(txn.if_absent(&TOKENS.key(&[id])), &[id], record))
-        .with(|txn| TOKEN_NAMES.put_in(txn, &[&token.name], &token.id))
-        .tell(None, "token", id, json(token))
-}
-
-/// List only the tokens that the caller could have created.
-pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Token>, ApiError> {
-    let rows = candidates(&controller.store, &TOKENS, &TOKENS_BY_HOLDER, &call.by().grant)?;
-    let mut tokens = Vec::new();
-    for row in rows {
-        let mut token = row.value.token;
-        if call.by().grant.includes(&token.grant) {
-            token.last_used_at = last_used(controller, &token.id)?;
-            tokens.push(token);
+/// The key of the index under which a further token like this one would exceed a limit, and that limit.
+pub(crate) fn full_limit(store: &StoreClient, token: &Token) -> Result<Option<(String, usize)>, ApiError> {
+    let by_holder = Lookup::new(store, &TOKENS, &TOKENS_BY_HOLDER)?;
+    for key in holders(&token.grant, &token.ownership) {
+        let max = if owner(&token.ownership).as_ref() == Some(&key) { OWNED_CREDENTIALS_MAX } else { TOKENS_MAX };
+        if by_holder.entries(&[&key])?.len() >= max {
+            return Ok(Some((key, max)));
         }
     }
-    Ok(tokens)
+    Ok(None)
 }
 
-/// When a key or token was last used, to some minutes.
-pub(crate) fn last_used(controller: &Controller, id: &KeyId) -> Result<Option<String>, ApiError> {
-    let row = USED.get(&controller.store, &[id.as_str()])?;
-    Ok(row.map(|row| WallTime::from_unix_millis(row.value).to_string()))
+/// The change that adds a new token.
+pub(crate) fn add(record: &TokenRecord) -> Change {
+    put_token(Change::new().with(|txn| txn.if_absent(&TOKENS.key(&[record.token.id.as_str()]))), record)
 }
 
-pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
-    let text = call.param(0);
-    let (id, _) = controller.writer.commit(call, || {
-        let missing = || ApiError::not_found("token", text);
-        if text.contains('/') {
-            return Err(missing());
+fn reachable(store: &StoreClient, by: &Principal) -> Result<Vec<TokenRecord>, ApiError> {
+    let reach = Reach::of(store, by)?;
+    let records = reach.candidates(store, &TOKENS, &TOKENS_BY_HOLDER)?.into_iter().map(|row| row.value);
+    Ok(records.filter(|record| reach.has(&record.token.grant, &record.token.ownership)).collect())
+}
+
+pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Token>, ApiError> {
+    let store = &controller.store;
+    let shown = |record: TokenRecord| {
+        let grant = credentials::shown(credentials::of_token(store, &record), &record.token.grant)?;
+        Ok(Token { grant, last_used_at: last_used(store, &record.token.id)?, ..record.token })
+    };
+    reachable(store, call.by())?.into_iter().map(shown).collect()
+}
+
+/// The time of the last use of a key or token, to some minutes.
+pub(super) fn last_used(store: &StoreClient, id: &KeyId) -> Result<Option<String>, ApiError> {
+    Ok(USED.get(store, &[id.as_str()])?.map(|row| WallTime::from_unix_millis(row.value).to_string()))
+}
+
+/// The token that a caller means: its own of that name, the team's, the one with that id, or the only other one of that name.
+pub(super) fn find(store: &StoreClient, by: &Principal, text: &str) -> Result<TokenRecord, ApiError> {
+    let missing = || ApiError::not_found("token", text);
+    if text.contains('/') {
+        return Err(missing());
+    }
+    let reach = Reach::of(store, by)?;
+    let mut ids = Vec::new();
+    for key in [name_key(&by.origin.ownership, text), text.to_owned()] {
+        ids.extend(TOKEN_NAMES.get(store, &[&key])?.map(|row| row.value.to_string()));
+    }
+    for id in ids.iter().map(String::as_str).chain([text]) {
+        let record = TOKENS.get(store, &[id])?.map(|row| row.value);
+        if let Some(record) = record.filter(|record| reach.has(&record.token.grant, &record.token.ownership)) {
+            return Ok(record);
         }
-        let named = TOKEN_NAMES.get(&controller.store, &[text])?.map(|row| row.value.to_string());
-        let id = named.unwrap_or_else(|| text.to_owned());
-        let row = TOKENS.get(&controller.store, &[&id])?;
-        let row = row.filter(|row| call.by().grant.includes(&row.value.token.grant)).ok_or_else(missing)?;
-        Ok((remove_token(Change::new(), &row.value), id))
-    })?;
-    Ok(Deleted { id, ..Deleted::default() })
+    }
+    let mut named = reachable(store, by)?.into_iter().filter(|record| record.token.name == text);
+    match (named.next(), named.next()) {
+        (Some(_), Some(_)) => Err(ApiError::new(Code::Conflict, format!("several users have a token {text}"))
+            .hint("give its id, which `slipway user show NAME` lists")),
+        (only, _) => only.ok_or_else(missing),
+    }
+}
+
+/// `DELETE /tokens/:token`
+pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<RevokedToken, ApiError> {
+    let (store, by) = (&controller.store, call.by());
+    let token = find(store, by, call.param(0))?.token;
+    let mut remaining = holdings::of_token(store, &Reach::of(store, by)?, &token)?;
+    let is_ended =
+        |ownership: &Ownership| call.flag("descendants") || ownership.parent_token.as_ref() == Some(&token.id);
+    let revoked = Holdings {
+        tokens: remaining.tokens.extract_if(.., |other| is_ended(&other.ownership)).collect(),
+        keys: remaining.keys.extract_if(.., |other| is_ended(&other.ownership)).collect(),
+        ..Holdings::default()
+    };
+    // The token goes last, so that an interrupted request can be repeated.
+    holdings::revoke(controller, call, &revoked)?;
+    let deleted = Deleted { id: token.id.to_string(), ..Deleted::default() };
+    holdings::revoke(controller, call, &Holdings { tokens: vec![token], ..Holdings::default() })?;
+    Ok(RevokedToken { deleted, revoked, remaining })
 }
 
 pub(crate) fn whoami(call: &Call) -> Whoami {
-    let by = call.by();
-    let expires_at = (by.ends_ms > 0).then(|| WallTime::from_unix_millis(by.ends_ms).to_string());
-    Whoami { name: by.name.clone(), grant: by.grant.clone(), expires_at }
+    let Principal { name, grant, ends_ms, origin } = call.by().clone();
+    let time = |millis| WallTime::from_unix_millis(millis).to_string();
+    Whoami {
+        name,
+        grant,
+        expires_at: (ends_ms > 0).then(|| time(ends_ms)),
+        ownership: origin.ownership,
+        credential: origin.credential,
+        is_person: origin.is_person,
+        lapses_at: origin.lapses_ms.map(time),
+    }
 }

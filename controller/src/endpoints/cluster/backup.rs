@@ -202,6 +202,9 @@ impl Walk<'_> {
                 self.add(&BackupObject::AlertDestination(Box::new(super::alerts::opened(self.controller, record)?)))?;
             }
         }
+        oldest_first(self.store, &api::users::USERS)?
+            .into_iter()
+            .try_for_each(|user| self.add(&BackupObject::User(Box::new(user))))?;
         oldest_first(self.store, &SSH_KEYS)?.into_iter().try_for_each(|key| self.add(&BackupObject::Key(key)))?;
         oldest_first(self.store, &TOKENS)?.into_iter().try_for_each(|token| self.add(&BackupObject::Token(token)))?;
         if let Some(row) = api::dashboard::OIDC.get(self.store, &[LATEST])? {

@@ -109,6 +109,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         | BackupObject::NameServers { .. }
         | BackupObject::Oidc(_)
         | BackupObject::Sink(_)
+        | BackupObject::User(_)
         | BackupObject::Key(_)
         | BackupObject::Token(_) => false,
     };

@@ -155,6 +155,8 @@ pub enum BackupObject {
     Sink(Sink),
     /// An alert destination.
     AlertDestination(Box<crate::alerts::DestinationRecord>),
+    /// A user.
+    User(Box<crate::users::UserRecord>),
     /// An SSH key.
     Key(SshKey),
     /// A token, with the hash of its secret.

@@ -538,6 +538,9 @@ pub struct NewSshKey {
     /// The key's lifetime, in seconds. If absent, it never expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_in_s: Option<u64>,
+    /// Whether the key is the team's, and outlasts the caller. This needs the role `app-admin`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub service: bool,
 }
 
 /// A request to create a token.
@@ -554,6 +557,9 @@ pub struct NewToken {
     /// The token's lifetime, in seconds. If absent, it never expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_in_s: Option<u64>,
+    /// Whether the token is the team's, and outlasts the caller. This needs the role `app-admin`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub service: bool,
 }
 
 /// A newly created token with its secret.
@@ -577,6 +583,18 @@ pub struct Whoami {
     /// The time at which the caller's token expires; absent if it never does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+    /// The owner of the caller's credential.
+    #[serde(flatten)]
+    pub ownership: types::access::Ownership,
+    /// The id of that credential.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credential: Option<types::KeyId>,
+    /// Whether the caller can confirm changes of protected apps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_person: bool,
+    /// The time at which the user's access from an identity provider lapses (RFC 3339).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lapses_at: Option<String>,
 }
 
 /// An audit log entry, which records one change and its caller.

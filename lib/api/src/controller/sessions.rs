@@ -40,6 +40,8 @@ pub enum SignInMethod {
     Token,
     /// OpenID Connect.
     Oidc,
+    /// A passkey.
+    Passkey,
 }
 
 /// A request for a session with the caller's permissions.
@@ -88,6 +90,10 @@ pub struct LinkSignIn {
 pub struct SignInOptions {
     /// The OpenID provider, if one is set.
     pub oidc_issuer: Option<String>,
+    /// Whether anybody has been invited or has come through the provider.
+    pub has_users: bool,
+    /// The dashboard's origin, where users approve a login of the CLI.
+    pub dashboard: Option<String>,
 }
 
 /// The cluster's client at an OpenID provider, and the roles of the provider's users.
@@ -109,7 +115,13 @@ pub struct OidcSettings {
     /// The scopes to request. Default: `openid`, `email`, `profile`, and `groups` if the provider offers it.
     #[serde(default)]
     pub scopes: Vec<String>,
-    /// The rules that give users a role. A user whom none matches cannot sign in.
+    /// Whether every e-mail address counts as verified. It is for providers at which users cannot choose their address.
+    #[serde(default)]
+    pub trust_addresses: bool,
+    /// The days after a user's last sign-in at which their access lapses. Default: 14.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lapse_days: Option<u32>,
+    /// The rules that give users a role. A user whom none matches needs an invitation.
     pub rules: Vec<OidcRule>,
 }
 
@@ -120,9 +132,19 @@ pub struct OidcRule {
     pub users: String,
     /// Their role.
     pub role: Role,
-    /// The names of the apps that the role applies to. Default: all.
+    /// The apps that the role applies to: names, `project:NAME` or `project:NAME/ENVIRONMENT`. Default: all.
     #[serde(default)]
     pub apps: Vec<String>,
+}
+
+/// A change of one OpenID rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OidcRuleChange {
+    /// Add a rule, in place of one for the same users and apps.
+    Add(OidcRule),
+    /// Remove all rules for these users.
+    Remove(String),
 }
 
 /// The OpenID Connect settings of a cluster.

@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use host_types::access::{Principal, Role};
 use host_types::{ApiError, AppId, Code};
 use rpc::endpoint::Needs;
 use stdx::Instant;
@@ -15,8 +16,8 @@ use super::Call;
 use super::grpc::Dialect;
 use super::pace::Pace;
 
-/// The interval between checks of an open call.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval between checks of an open call. Two of them are within the ten seconds in which a revocation ends it.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The open calls of the tokens of one app, and those among them with a large body, or one of unknown length.
 const TENANT_CALLS_MAX: usize = 128;
@@ -114,7 +115,7 @@ impl OpenCalls {
     }
 
     /// Disconnect the calls that are no longer authorized. A call continues if the check itself fails.
-    pub(super) fn check<T>(&self, gate: impl Fn(Needs, &Call) -> Result<T, ApiError>) {
+    pub(super) fn check(&self, gate: impl Fn(Needs, &Call) -> Result<Principal, ApiError>) {
         let now = os::clock::now();
         let old: Vec<(u64, Arc<Call>, Needs)> = self
             .open()
@@ -124,7 +125,14 @@ impl OpenCalls {
             .map(|(number, entry)| (*number, Arc::clone(&entry.call), entry.needs))
             .collect();
         for (number, call, needs) in old {
-            let Err(refusal) = gate(needs, &call) else { continue };
+            // A user's call may have been filtered by a role that they have lost since, or be about an app that they no longer see.
+            let origin = &call.by().origin;
+            let is_user = origin.ownership.user_id.is_some();
+            let refusal = match gate(if is_user { Needs::Some(Role::AppRead) } else { needs }, &call) {
+                Ok(now) if now.origin.revocations == origin.revocations => continue,
+                Ok(_) => ApiError::new(Code::Forbidden, "the user's roles have changed"),
+                Err(refusal) => refusal,
+            };
             if !matches!(refusal.code, Code::Unauthorized | Code::Forbidden) {
                 continue;
             }

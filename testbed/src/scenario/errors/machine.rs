@@ -157,7 +157,7 @@ fn tokens(cluster: &Cluster, report: &mut Report) {
     };
     report.in_api(Fault::TokenMissing, "a request without a token", &refusal(&[]).unwrap());
     let role = "app-read".parse().unwrap();
-    let new = NewToken { name: "brief".to_owned(), role, apps: Vec::new(), expires_in_s: Some(1) };
+    let new = NewToken { name: "brief".to_owned(), role, apps: Vec::new(), expires_in_s: Some(1), service: false };
     let header =
         format!("Authorization: Bearer {}", cluster.controller().call(&TOKEN_CREATE, &[], &new).unwrap().secret);
     let expired = testkit::wait_until("the token to expire", ANSWER, || refusal(&["-H", &header]));

@@ -82,7 +82,7 @@ fn events(cluster: &Cluster) -> Result<u64, Box<dyn std::error::Error>> {
 fn fill_tokens(cluster: &Cluster) {
     for number in 0..1_000 {
         let (name, apps) = (format!("run-{number}"), vec!["notes".to_owned()]);
-        let new = NewToken { name, role: Role::AppDeploy, apps, expires_in_s: Some(1) };
+        let new = NewToken { name, role: Role::AppDeploy, apps, expires_in_s: Some(1), service: false };
         cluster.controller().call(&endpoints::TOKEN_CREATE, &[], &new).unwrap();
     }
 }

@@ -1,29 +1,19 @@
-//! Validates the claims of an ID token, and maps them to a role. Pure.
+//! Validates the claims of an ID token, and reads the identity in them. Pure.
 
 use api::controller::OidcSettings;
+use api::users::Identity;
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Map, Value};
 use stdx::IntoTree as _;
-use types::access::Grant;
+
+use crate::limits::USER_GROUPS_MAX;
+use crate::records::users::rules::GOOGLE;
 
 /// The allowed difference between the provider's clock and ours, in seconds.
 const SKEW_S: u64 = 120;
 
 /// The claims about a user.
 pub(super) struct Claims(Map<String, Value>);
-
-/// Whether a rule names its users in one of the three forms.
-pub(super) fn is_users(text: &str) -> bool {
-    match (text.strip_prefix("group:"), text.split_once('@')) {
-        (Some(group), _) => !group.is_empty(),
-        (None, Some((user, domain))) => {
-            (user == "*" || !(user.is_empty() || user.contains('*')))
-                && !domain.is_empty()
-                && !domain.contains(['*', '@'])
-        }
-        (None, None) => false,
-    }
-}
 
 impl Claims {
     /// Read an ID token that came from the token endpoint. The error is the rule that it breaks.
@@ -41,7 +31,13 @@ impl Claims {
         let is_ours = claims.list("aud").any(|audience| audience == client_id)
             && claims.text("azp").is_none_or(|party| party == client_id);
         let rules = [
-            (claims.text("iss") == Some(issuer), "has another issuer"),
+            // Google may leave out the scheme.
+            (
+                claims.text("iss").is_some_and(|own| {
+                    own == issuer || (issuer == GOOGLE && GOOGLE.strip_prefix("https://") == Some(own))
+                }),
+                "has another issuer",
+            ),
             (is_ours, "is for another client"),
             (expires_s.saturating_add(SKEW_S) > now_s, "has expired"),
             (claims.text("nonce") == Some(nonce), "belongs to another sign-in"),
@@ -60,26 +56,34 @@ impl Claims {
         items.filter_map(Value::as_str).chain(self.text(name))
     }
 
-    pub(super) fn subject(&self) -> &str {
+    fn subject(&self) -> &str {
         self.text("sub").unwrap_or_default()
     }
 
-    /// At many providers, users can enter any address. Only a verified one counts.
-    fn address(&self) -> Option<&str> {
+    /// At many providers, users can enter any address. Only a verified one counts, unless the settings trust the provider.
+    fn address(&self, settings: &OidcSettings) -> Option<&str> {
+        if settings.trust_addresses {
+            // Entra has no address for an account without a mailbox.
+            return self.text("email").or(self.text("preferred_username").filter(|name| name.contains('@')));
+        }
         self.text("email")
             .filter(|_| self.0.get("email_verified").is_some_and(|value| value == true || value == "true"))
     }
 
-    /// The name for the audit log. A user name that looks like an address could pass for another user.
+    /// The name of a user without an address. One that looks like an address could pass for another user.
     pub(super) fn name(&self) -> &str {
-        let chosen = self.text("preferred_username").filter(|name| !name.is_empty() && !name.contains('@'));
-        self.address().or(chosen).unwrap_or(self.subject())
+        self.text("preferred_username").filter(|name| !name.is_empty() && !name.contains('@')).unwrap_or(self.subject())
     }
 
-    /// Whether the user info may have claims that the rules need.
+    /// Whether the ID token lacks claims that the rules need.
     pub(super) fn needs_more(&self, settings: &OidcSettings) -> bool {
         let has_group_rule = settings.rules.iter().any(|rule| rule.users.starts_with("group:"));
         !self.0.contains_key("email") || (has_group_rule && !self.0.contains_key(groups_claim(settings)))
+    }
+
+    /// Whether the user info may verify the address, as Okta's does.
+    pub(super) fn lacks_verification(&self, settings: &OidcSettings) -> bool {
+        !settings.trust_addresses && !self.0.contains_key("email_verified")
     }
 
     /// Add the user info of the same subject.
@@ -87,30 +91,48 @@ impl Claims {
         if info.get("sub") != self.0.get("sub") {
             return;
         }
-        // An address and its verification must come from the same source.
-        if self.0.contains_key("email") {
-            info.remove("email_verified");
-        } else {
-            self.0.remove("email_verified");
+        // A verification counts only for the address beside it.
+        match self.0.get("email") {
+            Some(own) if info.get("email") != Some(own) => drop(info.remove("email_verified")),
+            Some(_) => {}
+            None => drop(self.0.remove("email_verified")),
         }
         info.append(&mut self.0);
         self.0 = info;
     }
 
-    /// The highest role of the matching rules, for the apps of all rules that give it.
-    pub(super) fn grant(&self, settings: &OidcSettings, grants: &[Grant]) -> Option<Grant> {
-        let address = self.address().and_then(|address| Some((address, address.rsplit_once('@')?.1)));
-        let matches = |users: &str| match (users.strip_prefix("group:"), users.strip_prefix("*@")) {
-            (Some(group), _) => self.list(groups_claim(settings)).any(|own| own == group),
-            (None, Some(domain)) => address.is_some_and(|(_, own)| own.eq_ignore_ascii_case(domain)),
-            (None, None) => address.is_some_and(|(own, _)| own.eq_ignore_ascii_case(users)),
-        };
-        let matching =
-            || settings.rules.iter().zip(grants).filter(|(rule, _)| matches(&rule.users)).map(|(_, grant)| grant);
-        let role = matching().map(|grant| grant.role).max()?;
-        let highest = || matching().filter(|grant| grant.role == role);
-        let is_for_all = highest().any(|grant| grant.apps.is_empty());
-        Some(Grant::new(role, highest().filter(|_| !is_for_all).flat_map(|grant| grant.apps.clone()).into_set()))
+    pub(super) fn identity(&self, settings: &OidcSettings, now_ms: u64) -> Identity {
+        let groups = || self.list(groups_claim(settings));
+        let is_named =
+            |group: &&str| settings.rules.iter().any(|rule| rule.users.strip_prefix("group:") == Some(*group));
+        let others = groups().filter(|group| group.len() <= 256).take(USER_GROUPS_MAX);
+        Identity {
+            issuer: settings.issuer.trim_end_matches('/').to_owned(),
+            subject: self.subject().to_owned(),
+            address: self.address(settings).map(str::to_owned),
+            hosted_domain: self.text("hd").map(str::to_owned),
+            groups: groups().filter(is_named).chain(others).map(str::to_owned).into_set(),
+            confirmed_ms: now_ms,
+        }
+    }
+
+    /// The likely reason why no rule matches, with its remedy.
+    pub(super) fn doubt(&self, settings: &OidcSettings) -> Option<(String, &'static str)> {
+        if self.0.get("_claim_names").is_some_and(|names| names.get(groups_claim(settings)).is_some()) {
+            let hint = "at the provider, send only the groups that are assigned to this application";
+            return Some(("the provider left out the groups, because they are too many".to_owned(), hint));
+        }
+        if self.address(settings).is_none() {
+            let address = self.text("email").or(self.text("preferred_username").filter(|name| name.contains('@')))?;
+            let hint = "verify it at the provider; if users cannot choose their address there, as at Entra, set up the provider with --trust-addresses";
+            return Some((
+                format!("the provider has not verified the address {}", os::text::printable(address, 100)),
+                hint,
+            ));
+        }
+        let hint = "sign in with an account of the organisation's Google Workspace, or ask for a rule for your address";
+        let is_private = settings.issuer.trim_end_matches('/') == GOOGLE && self.text("hd").is_none();
+        is_private.then(|| ("a rule for a domain does not match a private Google account".to_owned(), hint))
     }
 }
 
@@ -131,15 +153,9 @@ mod tests {
         Claims::of_id_token(&token, "https://id", "us", "n", 1_000)
     }
 
-    fn grant(claims: &Claims) -> Value {
-        let rules = json!([
-            { "users": "*@example.com", "role": "app-read" },
-            { "users": "group:shop", "role": "app-deploy", "apps": ["shop"] },
-            { "users": "group:blog", "role": "app-deploy", "apps": ["blog"] },
-            { "users": "Ann@example.com", "role": "cluster-admin" },
-        ]);
-        let settings = serde_json::from_value(json!({ "issuer": "", "client_id": "", "rules": rules })).unwrap();
-        json!(claims.grant(&settings, &serde_json::from_value::<Vec<Grant>>(rules).unwrap()))
+    fn settings(trust_addresses: bool) -> OidcSettings {
+        let json = json!({ "issuer": "https://id/", "client_id": "", "rules": [], "trust_addresses": trust_addresses });
+        serde_json::from_value(json).unwrap()
     }
 
     #[test]
@@ -159,36 +175,31 @@ mod tests {
     }
 
     #[test]
-    fn highest_role_of_groups_and_verified_addresses_is_given() {
-        let verified = |email: &str| json!({ "email": email, "email_verified": true });
-        for (claims, expected) in [
-            (verified("ann@EXAMPLE.com"), json!({ "role": "cluster-admin" })),
-            (verified("bob@example.com"), json!({ "role": "app-read" })),
-            (verified("bob@notexample.com"), Value::Null),
-            (verified("ann@example.com@other.org"), Value::Null),
-            (json!({ "email": "ann@example.com" }), Value::Null),
-            (json!({ "groups": ["shop", "blog", 1] }), json!({ "role": "app-deploy", "apps": ["blog", "shop"] })),
-            (json!({ "groups": "shopping" }), Value::Null),
-        ] {
-            assert_eq!(grant(&read(&claims).unwrap()), expected, "{claims}");
-        }
-    }
-
-    #[test]
-    fn user_info_cannot_verify_another_address_or_describe_another_user() {
-        for (own, info, expected) in [
-            (json!({}), json!({ "sub": "7", "groups": ["shop"] }), json!({ "role": "app-deploy", "apps": ["shop"] })),
-            (json!({}), json!({ "sub": "8", "groups": ["shop"] }), Value::Null),
+    fn address_counts_only_with_its_own_verification_or_a_trusted_provider() {
+        let ann = "ann@example.com";
+        let verified = json!({ "sub": "7", "email": ann, "email_verified": true });
+        for (provider, own, info, is_verified, is_trusted) in [
+            ("Google", verified.clone(), json!({}), true, true),
+            ("Okta", json!({ "email": ann }), verified.clone(), true, true),
+            ("Authelia", json!({}), verified.clone(), true, true),
+            ("Entra", json!({ "email": ann }), json!({ "sub": "7", "email": ann }), false, true),
+            ("Entra without a mailbox", json!({ "preferred_username": ann }), json!({ "sub": "7" }), false, true),
+            ("authentik", json!({ "email": ann, "email_verified": false }), verified.clone(), false, true),
             (
-                json!({ "email": "ann@example.com" }),
+                "another address",
+                json!({ "email": ann }),
                 json!({ "sub": "7", "email": "b@c", "email_verified": true }),
-                Value::Null,
+                false,
+                true,
             ),
-            (json!({ "email_verified": true }), json!({ "sub": "7", "email": "ann@example.com" }), Value::Null),
+            ("a flag alone", json!({ "email_verified": true }), json!({ "sub": "7", "email": ann }), false, true),
+            ("another user", json!({}), json!({ "sub": "8", "email": ann, "email_verified": true }), false, false),
         ] {
             let mut claims = read(&own).unwrap();
             claims.add(info.as_object().unwrap().clone());
-            assert_eq!(grant(&claims), expected, "{own} {info}");
+            let has_address = |trust| claims.identity(&settings(trust), 0).address.as_deref() == Some(ann);
+            assert_eq!([false, true].map(has_address), [is_verified, is_trusted], "{provider}");
+            assert_eq!(claims.doubt(&settings(false)).is_some(), is_trusted && !is_verified, "{provider}");
         }
     }
 }

@@ -30,6 +30,7 @@ use types::secret::HIDDEN;
 use types::sink::Sink;
 use types::{ApiError, AppId, Code, Fault, TaskName};
 
+use crate::changes::credentials;
 use crate::changes::{self, datastores, formations, images};
 use crate::endpoints;
 use crate::endpoints::access::{keys, oidc, tokens};
@@ -37,7 +38,7 @@ use crate::endpoints::apps::{self, links};
 use crate::endpoints::cluster::{alerts, entry, host_timeouts, log_retention, network, route_timeouts, sinks};
 use crate::endpoints::images::{artifacts, registries};
 use crate::endpoints::jobs::tasks;
-use crate::limits::{LINKS_MAX, RESOURCES_MAX, TASKS_MAX, TOKENS_MAX};
+use crate::limits::{LINKS_MAX, RESOURCES_MAX, TASKS_MAX};
 use crate::records::apps::{services, system};
 use crate::records::change::{Change, json};
 use crate::records::formations::Counts;
@@ -74,6 +75,7 @@ pub(crate) fn restore(controller: &Controller, call: &Call, object: &BackupObjec
         BackupObject::NameServers { domains } => entry::restore(controller, call, domains),
         BackupObject::RouteTimeouts(timeouts) => route_timeouts::restore(controller, call, *timeouts),
         BackupObject::Connection(record, state) => target.connection(record, state),
+        BackupObject::User(user) => crate::endpoints::access::users::restore(controller, call, user),
         BackupObject::Oidc(record) => oidc::restore(controller, call, record),
         BackupObject::LogRetention(retention) => log_retention::restore(controller, call, *retention),
         BackupObject::Sink(sink) => target.sink(sink),
@@ -348,8 +350,14 @@ impl Target<'_> {
     fn key(&self, key: &SshKey) -> Result<Restored, ApiError> {
         // sshd is given this line.
         let parsed = keys::parse(&format!("{} {}", key.public, key.comment), key.grant.clone())?;
-        let key = SshKey { created_at: key.created_at.clone(), expires_at: key.expires_at.clone(), ..parsed };
-        self.if_absent(&SSH_KEYS, &[key.id.as_str()], || whole(keys::add(&key)))
+        let key = SshKey {
+            id: parsed.id,
+            fingerprint: parsed.fingerprint,
+            public: parsed.public,
+            comment: parsed.comment,
+            ..key.clone()
+        };
+        self.if_absent(&SSH_KEYS, &[key.id.as_str()], || whole(credentials::put_key(Change::new(), &key)))
     }
 
     fn token(&self, record: &TokenRecord) -> Result<Restored, ApiError> {
@@ -357,10 +365,10 @@ impl Target<'_> {
         tokens::check_name(&token.name)?;
         let what = format!("token {}", token.name);
         self.if_absent(&TOKENS, &[token.id.as_str()], || {
-            if TOKEN_NAMES.get(store, &[&token.name])?.is_some() {
+            if TOKEN_NAMES.get(store, &[&credentials::name_key(&token.ownership, &token.name)])?.is_some() {
                 return left_out(&what, "this cluster has another of that name");
             }
-            if tokens::count_beside(store, &token.grant)? >= TOKENS_MAX {
+            if tokens::full_limit(store, token)?.is_some() {
                 return left_out(&what, "there are too many");
             }
             whole(tokens::add(record))

@@ -1,0 +1,203 @@
+//! Finds, assigns and revokes everything that descends from a user or a token.
+//!
+//! A credential without an owner is known only by the name of its creator, as are all that earlier versions stored.
+
+use api::controller::Holdings;
+use api::dashboard::{SESSIONS, SessionParent};
+use api::indexes::{KEYS_BY_HOLDER, TOKENS_BY_HOLDER};
+use api::objects::{CONNECTIONS, SINKS, SSH_KEYS, TOKEN_NAMES, TOKENS, TokenRecord};
+use api::users::{TRACES, Trace, USERS, UserRecord};
+use rpc_server::serve::Call;
+use store_client::StoreClient;
+use types::access::{Ownership, Token};
+use types::app::SshKey;
+use types::{ApiError, Code};
+
+use super::delegation::Reach;
+use crate::changes::credentials::{name_key, put_key, put_token, remove_key, remove_token};
+use crate::records::change::{Change, json};
+use crate::records::credentials::owned_by;
+use crate::records::lookup::find_app_by_id;
+use crate::records::state::Controller;
+
+/// A caller that may have created credentials.
+struct Creator {
+    name: String,
+    /// Its creation time. An older credential was created by another of the same name.
+    since: Option<String>,
+}
+
+impl Creator {
+    fn of(token: &Token) -> Creator {
+        Creator { name: format!("token {}", token.name), since: token.created_at.clone() }
+    }
+
+    /// The name of a user's token or key follows the user's in parentheses.
+    fn has_made(&self, by: &str, at: Option<&String>) -> bool {
+        by.strip_prefix(&self.name).is_some_and(|rest| rest.is_empty() || rest.starts_with(" ("))
+            && at >= self.since.as_ref()
+    }
+}
+
+/// The credentials for which `is_owned` holds, and those of the team that they or `creators` have made, directly or not.
+fn descend(
+    store: &StoreClient,
+    reach: &Reach<'_>,
+    mut creators: Vec<Creator>,
+    is_owned: impl Fn(&Ownership) -> bool,
+) -> Result<Holdings, ApiError> {
+    let rows = reach.candidates(store, &TOKENS, &TOKENS_BY_HOLDER)?.into_iter().rev();
+    let mut found = Holdings::default();
+    let is_theirs = |creators: &[Creator], ownership: &Ownership, by: &str, at: Option<&String>| {
+        is_owned(ownership) || (ownership.user_id.is_none() && creators.iter().any(|one| one.has_made(by, at)))
+    };
+    // Oldest first, so that a token comes before those that it has made.
+    for token in rows.map(|row| row.value.token).filter(|token| reach.has(&token.grant, &token.ownership)) {
+        match is_theirs(&creators, &token.ownership, &token.created_by, token.created_at.as_ref()) {
+            true if token.ownership.is_service => found.service_tokens.push(token),
+            true => {
+                // A user's token has had a name of its own only if it was assigned.
+                let was_the_teams = token
+                    .ownership
+                    .user
+                    .as_ref()
+                    .is_none_or(|user| !token.created_by.starts_with(&format!("user {user}")));
+                creators.extend(was_the_teams.then(|| Creator::of(&token)));
+                found.tokens.push(token);
+            }
+            false => {}
+        }
+    }
+    for key in reach.candidates(store, &SSH_KEYS, &KEYS_BY_HOLDER)?.into_iter().map(|row| row.value) {
+        if reach.has(&key.grant, &key.ownership)
+            && is_theirs(&creators, &key.ownership, &key.created_by, key.created_at.as_ref())
+        {
+            if key.ownership.is_service { found.service_keys.push(key) } else { found.keys.push(key) }
+        }
+    }
+    Ok(found)
+}
+
+/// The descendants of a token, without itself, and the traces of all of them.
+pub(super) fn of_token(store: &StoreClient, reach: &Reach<'_>, token: &Token) -> Result<Holdings, ApiError> {
+    let creators = Vec::from_iter(token.ownership.user_id.is_none().then(|| Creator::of(token)));
+    let mut found = descend(store, reach, creators, |ownership| ownership.parent_token.as_ref() == Some(&token.id))?;
+    found.tokens.retain(|other| other.id != token.id);
+    found.traces = traces(store, found.tokens.iter().chain([token]).map(|token| token.id.as_str()))?;
+    Ok(found)
+}
+
+pub(super) fn of_user(store: &StoreClient, reach: &Reach<'_>, user: &UserRecord) -> Result<Holdings, ApiError> {
+    let creator = || Creator { name: format!("user {}", user.name), since: None };
+    let mut found = descend(store, reach, vec![creator()], |ownership| ownership.user_id.as_ref() == Some(&user.id))?;
+    let now_ms = os::clock::wall().unix_millis();
+    for record in SESSIONS.list(store, &[])?.0.into_iter().map(|row| row.value) {
+        let is_theirs = match &record.parent {
+            SessionParent::Token(id) => found.tokens.iter().any(|token| token.id == *id),
+            SessionParent::Host(_) => false,
+            SessionParent::Passkey(_) | SessionParent::Oidc { .. } => creator().has_made(&record.session.name, None),
+        };
+        found.sessions.extend((is_theirs && now_ms < record.expires_ms).then_some(record.session));
+    }
+    found.traces = traces(store, found.tokens.iter().map(|token| token.id.as_str()).chain([user.id.as_str()]))?;
+    Ok(found)
+}
+
+/// The users whom a user has invited, or whose unused link that user has created.
+pub(super) fn invited_by(store: &StoreClient, user: &UserRecord) -> Result<Vec<UserRecord>, ApiError> {
+    let creator = Creator { name: format!("user {}", user.name), since: None };
+    let is_theirs = |other: &UserRecord| {
+        let inviter = other.invitation.as_ref().and_then(|invitation| invitation.inviter.as_ref());
+        other.removed_at.is_none() && (inviter == Some(&user.id) || creator.has_made(&other.created_by, None))
+    };
+    Ok(USERS.select(store, |row| Some(row.value).filter(is_theirs))?)
+}
+
+/// The traces of these users and tokens whose objects still exist.
+fn traces<'a>(store: &StoreClient, holders: impl Iterator<Item = &'a str>) -> Result<Vec<Trace>, ApiError> {
+    let mut found = Vec::new();
+    for holder in holders {
+        for trace in TRACES.list(store, &[holder])?.0.into_iter().map(|row| row.value) {
+            let app = trace.app.as_ref().map(|id| find_app_by_id(store, id)).transpose()?.flatten();
+            let object = [trace.object.as_str()];
+            let exists = match trace.kind.as_str() {
+                "sink" => SINKS.get(store, &object)?.is_some(),
+                "connection" => CONNECTIONS.get(store, &object)?.is_some(),
+                "alert_destination" => {
+                    let by_id = &api::indexes::DESTINATIONS_BY_ID;
+                    !crate::records::index::rows(store, &api::alerts::DESTINATIONS, by_id, &trace.object)?.is_empty()
+                }
+                _ => true,
+            };
+            if exists && app.is_some() == trace.app.is_some() {
+                found.push(Trace { app_name: app.map(|row| row.value.name), ..trace });
+            }
+        }
+    }
+    let key = |trace: &Trace| (trace.kind.clone(), trace.app_name.clone(), trace.object.clone());
+    found.sort_by_key(|trace| (key(trace), std::cmp::Reverse(trace.at.clone())));
+    found.dedup_by_key(|trace| key(trace));
+    Ok(found)
+}
+
+/// Remove the tokens, keys and sessions of some holdings, newest first. Each has a transaction, and may be gone already.
+pub(super) fn revoke(controller: &Controller, call: &Call, holdings: &Holdings) -> Result<(), ApiError> {
+    let store = &controller.store;
+    let commit = |change: &dyn Fn() -> Result<Option<Change>, ApiError>| {
+        controller.writer.commit(call, || Ok((change()?.unwrap_or_default(), ()))).map(drop)
+    };
+    for session in &holdings.sessions {
+        let id = session.id.as_str();
+        commit(&|| {
+            Ok(Some(Change::new().with(|txn| txn.delete(&SESSIONS.key(&[id]))).tell(
+                None,
+                "session_deletion",
+                id,
+                json(session),
+            )))
+        })?;
+    }
+    for key in &holdings.keys {
+        commit(&|| Ok(SSH_KEYS.get(store, &[key.id.as_str()])?.map(|row| remove_key(Change::new(), &row.value))))?;
+    }
+    for token in holdings.tokens.iter().rev() {
+        commit(&|| Ok(TOKENS.get(store, &[token.id.as_str()])?.map(|row| remove_token(Change::new(), &row.value))))?;
+    }
+    Ok(())
+}
+
+/// Give the tokens and keys of some holdings to a user, newest first, unless they have one.
+pub(super) fn assign(
+    controller: &Controller,
+    call: &Call,
+    user: &UserRecord,
+    holdings: &Holdings,
+) -> Result<(), ApiError> {
+    let store = &controller.store;
+    let owned = |old: &Ownership| Ownership { parent_token: old.parent_token.clone(), ..owned_by(user, None) };
+    for key in &holdings.keys {
+        controller.writer.commit(call, || {
+            let row = SSH_KEYS.get(store, &[key.id.as_str()])?.filter(|row| row.value.ownership.user_id.is_none());
+            let Some(row) = row else { return Ok((Change::new(), ())) };
+            let change = Change::new().with(|txn| SSH_KEYS.unindex(txn, &[&row.id], &row.value));
+            Ok((put_key(change, &SshKey { ownership: owned(&row.value.ownership), ..row.value }), ()))
+        })?;
+    }
+    for token in holdings.tokens.iter().rev() {
+        controller.writer.commit(call, || {
+            let row =
+                TOKENS.get(store, &[token.id.as_str()])?.filter(|row| row.value.token.ownership.user_id.is_none());
+            let Some(row) = row else { return Ok((Change::new(), ())) };
+            let ownership = owned(&row.value.token.ownership);
+            if TOKEN_NAMES.get(store, &[&name_key(&ownership, &token.name)])?.is_some() {
+                let error =
+                    ApiError::new(Code::ObjectExists, format!("user {} has another token {}", user.name, token.name));
+                return Err(error.hint("remove one of the two; `slipway user show NAME` lists the user's"));
+            }
+            let change = Change::new()
+                .with(|txn| TOKENS.unindex(txn, &[&row.id], &row.value).delete(&TOKEN_NAMES.key(&[&token.name])));
+            Ok((put_token(change, &TokenRecord { token: Token { ownership, ..row.value.token }, ..row.value }), ()))
+        })?;
+    }
+    Ok(())
+}

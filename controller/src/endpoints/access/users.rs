@@ -1,0 +1,294 @@
+//! Invites, lists and removes users, and changes their roles.
+
+use api::controller::{
+    self as endpoints, Assignment, CURRENT, Holdings, InvitationLink, NewUser, Restored, RoleChange, User, UserDetail,
+    UserInvitation,
+};
+use api::keyring::Confidential;
+use api::objects::PIN_SETTING;
+use api::users::{Binding, InvitationRecord, Scope, USERS, UserRecord};
+use os::clock::WallTime;
+use rpc_server::Service;
+use rpc_server::serve::Call;
+use store_client::StoreClient;
+use types::access::{Grant, Principal, Role};
+use types::{ApiError, Code, Fault};
+
+use super::delegation::{self, Reach};
+use super::{devices, holdings, keys, passkeys, tokens};
+use crate::limits::{INVITATION_LASTS_MS, USER_NAME_CHARS_MAX, USER_ROLES_MAX};
+use crate::records::change::{Change, now_text};
+use crate::records::cluster::hosts;
+use crate::records::ids::digest;
+use crate::records::state::Controller;
+use crate::records::users::{self, Access, scopes};
+use crate::records::{dashboard, permissions};
+
+pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {
+    service
+        .on(&endpoints::USERS, |c, call, ()| list(c, call))
+        .on(&endpoints::USER_INVITE, |c, call, body| invite(c, call, &body))
+        .on(&endpoints::USER, |c, call, ()| detail(&c.store, call.by(), &find(&c.store, call)?))
+        .on(&endpoints::USER_DELETE, |c, call, ()| remove(c, call))
+        .on(&endpoints::USER_ROLE_SET, |c, call, body| set_role(c, call, &body))
+        .on(&endpoints::USER_ASSIGN, |c, call, body| assign(c, call, &body))
+        .on(&endpoints::PASSKEY_START, |c, call, body| passkeys::start_adding(c, call, &body))
+        .on(&endpoints::PASSKEY_CREATE, |c, call, body| passkeys::add(c, call, &body))
+        .on(&endpoints::PASSKEY_DELETE, |c, call, ()| passkeys::delete(c, call))
+        .on(&endpoints::SIGN_IN_PASSKEY_START, |c, _, body| passkeys::start(c, &body))
+        .on(&endpoints::SIGN_IN_PASSKEY, |c, call, body| passkeys::sign_in(c, call, &body))
+        .on(&endpoints::DEVICE_APPROVE, |c, call, body| devices::approve(c, call, &body))
+        .on(&endpoints::SIGN_IN_DEVICE, |c, call, body| devices::sign_in(c, call, &body))
+}
+
+fn missing(name: &str) -> ApiError {
+    ApiError::not_found("user", name).hint("`slipway user` lists them")
+}
+
+/// The user that the path names, who may have been removed.
+fn named(store: &StoreClient, call: &Call) -> Result<UserRecord, ApiError> {
+    match (call.param(0), &call.by().origin.ownership.user_id) {
+        (CURRENT, Some(id)) => users::get(store, id),
+        (CURRENT, None) => Err(ApiError::new(Code::NotFound, format!("{} belongs to no user", call.by().name))),
+        (name, _) => users::named(store, name)?.ok_or_else(|| missing(name)),
+    }
+}
+
+/// The same, if it is the caller's own user or the caller is a cluster admin.
+fn find(store: &StoreClient, call: &Call) -> Result<UserRecord, ApiError> {
+    let (user, by) = (named(store, call)?, call.by());
+    let is_own = by.origin.ownership.user_id.as_ref() == Some(&user.id);
+    if is_own || by.grant.role == Role::ClusterAdmin { Ok(user) } else { Err(missing(call.param(0))) }
+}
+
+fn active(user: UserRecord) -> Result<UserRecord, ApiError> {
+    let error = ApiError::new(Code::NotFound, format!("user {} was removed", user.name));
+    if user.removed_at.is_none() { Ok(user) } else { Err(error.hint("`slipway user invite NAME` lets them in again")) }
+}
+
+/// A user with the roles that the caller administers.
+fn shown(store: &StoreClient, by: &Principal, user: &UserRecord) -> Result<User, ApiError> {
+    let is_whole = by.grant.role == Role::ClusterAdmin || by.origin.ownership.user_id.as_ref() == Some(&user.id);
+    let user = users::shown(store, user, |binding| {
+        let grant = scopes::grant(store, binding)?;
+        Ok(is_whole || (grant != Grant::nothing() && by.grant.includes(&grant)))
+    })?;
+    Ok(if is_whole { user } else { User { passkeys: Vec::new(), ..user } })
+}
+
+fn detail(store: &StoreClient, by: &Principal, user: &UserRecord) -> Result<UserDetail, ApiError> {
+    let mut holdings = holdings::of_user(store, &Reach::of(store, by)?, user)?;
+    if by.grant.role == Role::ClusterAdmin {
+        holdings.invited = holdings::invited_by(store, user)?.into_iter().map(|other| other.name).collect();
+    } else {
+        holdings.traces.clear();
+    }
+    Ok(UserDetail { user: shown(store, by, user)?, holdings })
+}
+
+fn list(controller: &Controller, call: &Call) -> Result<Vec<User>, ApiError> {
+    let mut all = USERS.select(&controller.store, |row| Some(row.value).filter(|user| user.removed_at.is_none()))?;
+    all.sort_by_key(|user| user.name.to_ascii_lowercase());
+    all.iter().map(|user| shown(&controller.store, call.by(), user)).collect()
+}
+
+/// Whether the caller may change the role of a scope. That of a project also covers its future apps, so it is not enough to
+/// administer the present ones.
+fn administers(store: &StoreClient, by: &Principal, binding: &Binding) -> Result<bool, ApiError> {
+    let needed = Binding { role: binding.role.max(Role::AppAdmin), scope: binding.scope.clone() };
+    let has_apps = permissions::with_previews(store, &by.grant)?.includes(&scopes::grant(store, &needed)?);
+    let Scope::Project { name, environment } = &binding.scope else { return Ok(has_apps) };
+    if by.grant.role >= Role::AppAdmin && by.grant.apps.is_empty() {
+        return Ok(true);
+    }
+    let Some(user) = &by.origin.ownership.user_id else { return Ok(false) };
+    let covers = |own: &Binding| matches!(&own.scope, Scope::Project { name: other, environment: one } if other == name && (one.is_none() || one == environment));
+    let own = Access::read(store, &users::get(store, user)?)?.roles;
+    Ok(has_apps && own.iter().any(|(own, _)| own.role >= Role::AppAdmin && covers(own)))
+}
+
+/// The scope of a role that is removed. Its app or project may be gone.
+fn held_scope(store: &StoreClient, user: &UserRecord, text: Option<&str>) -> Result<Scope, ApiError> {
+    for binding in &user.roles {
+        let is_id = matches!(&binding.scope, Scope::App(id) if Some(id.as_str()) == text);
+        if is_id || scopes::name(store, &binding.scope)?.as_deref() == text {
+            return Ok(binding.scope.clone());
+        }
+    }
+    let text = format!("user {} was given no role for {}", user.name, text.unwrap_or("all apps"));
+    Err(ApiError::new(Code::NotFound, text)
+        .hint("`slipway user` lists the roles; one from an OpenID rule ends with that rule"))
+}
+
+/// A user after a change of their roles.
+fn with_role(
+    store: &StoreClient,
+    by: &Principal,
+    mut user: UserRecord,
+    change: &RoleChange,
+) -> Result<UserRecord, ApiError> {
+    if let Some(role) = change.role {
+        delegation::check_lasting(by)?;
+        scopes::check_role(store, role, &change.apps)?;
+        if by.origin.ownership.user_id.as_ref() == Some(&user.id) {
+            // A role from the provider would otherwise outlast the membership that gave it.
+            return Err(ApiError::new(Code::Forbidden, "you cannot give yourself a role").hint("ask another admin"));
+        }
+    }
+    let names = change.apps.iter().map(|name| Some(name.as_str()));
+    for name in names.chain(change.apps.is_empty().then_some(None)) {
+        let scope = match (change.role, name) {
+            (None, _) => held_scope(store, &user, name)?,
+            (Some(_), None) => Scope::All,
+            (Some(_), Some(name)) => scopes::find(store, by, name)?.0,
+        };
+        let old = user.roles.extract_if(.., |binding| binding.scope == scope).next().map(|binding| binding.role);
+        let role = old.max(change.role).unwrap_or(Role::AppAdmin);
+        if !administers(store, by, &Binding { role, scope: scope.clone() })? {
+            let text = format!("{} cannot change the role {role} for {}", by.name, name.unwrap_or("all apps"));
+            return Err(Fault::RoleTooSmall.error(text).hint("name apps that you administer with --for"));
+        }
+        user.revocations += u64::from(change.role < old);
+        user.roles.extend(change.role.map(|role| Binding { role, scope }));
+    }
+    if user.roles.len() > USER_ROLES_MAX {
+        let error = Fault::OverLimit.error(format!("a user can have roles for {USER_ROLES_MAX} scopes"));
+        return Err(error.hint("give a role for a project, or for all apps"));
+    }
+    Ok(user)
+}
+
+fn set_role(controller: &Controller, call: &Call, change: &RoleChange) -> Result<User, ApiError> {
+    let store = &controller.store;
+    let (user, _) = controller.writer.commit(call, || {
+        let old = active(named(store, call)?)?;
+        let user = with_role(store, call.by(), old.clone(), change)?;
+        Ok((users::put(Change::new(), Some(&old), &user), user))
+    })?;
+    shown(store, call.by(), &user)
+}
+
+fn invite(controller: &Controller, call: &Call, new: &NewUser) -> Result<UserInvitation, ApiError> {
+    let (store, by) = (&controller.store, call.by());
+    if !users::is_name(&new.name) {
+        let rule = format!(
+            "must be an e-mail address, or another word of at most {USER_NAME_CHARS_MAX} letters, digits, -, _ and ."
+        );
+        return Err(ApiError::invalid("name", &rule));
+    }
+    if new.role.is_none() && !new.apps.is_empty() {
+        return Err(ApiError::invalid("role", "is required with apps"));
+    }
+    delegation::check_lasting(by)?;
+    hosts::need_users(store, "users")?;
+    let address = dashboard::address(controller)?;
+    let (secret, expires_ms) = (os::entropy::secret(), os::clock::wall().unix_millis() + INVITATION_LASTS_MS);
+    let (user, _) = controller.writer.commit(call, || {
+        let old = users::named(store, &new.name)?;
+        let kept = old.clone().filter(|old| old.removed_at.is_none());
+        let mut user = kept.map_or_else(|| users::blank(store, &new.name, &by.name), Ok)?;
+        if new.role.is_some() {
+            user = with_role(store, by, user, &RoleChange { role: new.role, apps: new.apps.clone() })?;
+        }
+        let inviter = by.origin.ownership.user_id.clone();
+        user.invitation = Some(InvitationRecord { proof: digest(&secret), expires_ms, inviter });
+        Ok((users::put(Change::new(), old.as_ref(), &user), user))
+    })?;
+    let pin = controller.setting(PIN_SETTING)?;
+    let closed =
+        "the API is not open to other machines, so `slipway login` fails; `slipway user invite` on a host opens it";
+    let warning = dashboard::warning(controller, &address)?.or_else(|| pin.is_empty().then(|| closed.to_owned()));
+    let link = InvitationLink {
+        origin: address.origin,
+        code: format!("{}_{secret}", user.id),
+        address: new.address.clone().unwrap_or(address.domain),
+        pin,
+    };
+    let expires_at = WallTime::from_unix_millis(expires_ms).to_string();
+    Ok(UserInvitation { user: shown(store, by, &user)?, url: Confidential(link.url()), expires_at, warning })
+}
+
+/// Remove a user. One transaction ends all of their access, since each credential is checked against its user. The others only
+/// delete rows, and a repeated request finishes them.
+fn remove(controller: &Controller, call: &Call) -> Result<UserDetail, ApiError> {
+    let store = &controller.store;
+    let user = named(store, call)?;
+    let mut detail = detail(store, call.by(), &user)?;
+    // These have no owner yet, so they would go on working.
+    let unowned = Holdings {
+        tokens: detail.holdings.tokens.iter().filter(|token| token.ownership.user_id.is_none()).cloned().collect(),
+        keys: detail.holdings.keys.iter().filter(|key| key.ownership.user_id.is_none()).cloned().collect(),
+        ..Holdings::default()
+    };
+    holdings::revoke(controller, call, &unowned)?;
+    let (removed, _) = controller.writer.commit(call, || {
+        let old = named(store, call)?;
+        let removed_at = old.removed_at.clone().or_else(|| Some(now_text()));
+        let user = UserRecord { roles: Vec::new(), passkeys: Vec::new(), invitation: None, removed_at, ..old.clone() };
+        Ok((users::put(Change::new(), Some(&old), &user), user))
+    })?;
+    holdings::revoke(controller, call, &detail.holdings)?;
+    detail.user = shown(store, call.by(), &removed)?;
+    Ok(detail)
+}
+
+fn assign(controller: &Controller, call: &Call, assignment: &Assignment) -> Result<Holdings, ApiError> {
+    let (store, by) = (&controller.store, call.by());
+    hosts::need_users(store, "users")?;
+    let user = active(named(store, call)?)?;
+    let mut all = Holdings::default();
+    for text in &assignment.tokens {
+        let token = tokens::find(store, by, text)?.token;
+        let found = holdings::of_token(store, &Reach::of(store, by)?, &token)?;
+        all.tokens.extend([token].into_iter().chain(found.tokens));
+        all.keys.extend(found.keys);
+    }
+    for text in &assignment.keys {
+        all.keys.push(keys::find(store, by, text)?);
+    }
+    let owners = all.tokens.iter().map(|token| &token.ownership).chain(all.keys.iter().map(|key| &key.ownership));
+    let other = owners
+        .filter(|ownership| ownership.user_id.as_ref() != Some(&user.id))
+        .find_map(|ownership| ownership.user.as_ref());
+    if let Some(other) = other {
+        return Err(ApiError::new(Code::Conflict, format!("one of these belongs to user {other}"))
+            .hint("revoke it, and create another"));
+    }
+    if all == Holdings::default() {
+        return Err(ApiError::invalid("tokens", "or keys must name one"));
+    }
+    // A program that uses one of them must not lose access without notice.
+    let own = permissions::with_previews(store, &Access::read(store, &user)?.grant(store)?)?;
+    let grants = all
+        .tokens
+        .iter()
+        .map(|token| (&token.name, &token.grant))
+        .chain(all.keys.iter().map(|key| (&key.fingerprint, &key.grant)));
+    if let Some((name, grant)) = grants.into_iter().find(|(_, grant)| !own.includes(grant)) {
+        let error = ApiError::new(
+            Code::Conflict,
+            format!("{name} has the role {} for apps for which user {} does not", grant.role, user.name),
+        );
+        return Err(error.hint(format!("give it first: slipway user grant {} --role {}", user.name, grant.role)));
+    }
+    holdings::assign(controller, call, &user, &all)?;
+    Ok(all)
+}
+
+/// Take a user of a backup, unless this cluster has one of that name.
+pub(crate) fn restore(controller: &Controller, call: &Call, user: &UserRecord) -> Result<Restored, ApiError> {
+    let store = &controller.store;
+    if !users::is_name(&user.name) {
+        return Err(ApiError::invalid("name", "cannot name a user"));
+    }
+    let (warning, _) = controller.writer.commit(call, || {
+        Ok(match users::named(store, &user.name)? {
+            Some(own) if own.id == user.id => (Change::new(), None),
+            Some(_) => {
+                (Change::new(), Some(format!("user {} was left out: this cluster has another of that name", user.name)))
+            }
+            None => (users::put(Change::new(), None, user), None),
+        })
+    })?;
+    Ok(Restored { warning })
+}
