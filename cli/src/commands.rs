@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::builder::TypedValueParser;
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 
-use crate::access::{dashboard, key, login, token};
+use crate::access::{dashboard, key, login, token, user};
 use crate::apps::{app, compose, env, export, import, meta, open, rename, secrets};
 use crate::cluster::{alert, backup, backups, clusters, doctor, sink, status};
 use crate::data::{datastore, resource, trash, volume};
@@ -190,9 +190,11 @@ enum Command {
     Restore(backup::Restore),
     /// Open the web dashboard with a single-use link, and manage its sessions
     Dashboard(dashboard::Dashboard),
+    /// Invite and remove people, and change their roles
+    User(user::Users),
     /// Manage API tokens for people and programs
     Token(token::Tokens),
-    /// Log in to a cluster with a token, which is read from standard input
+    /// Log in to a cluster through a browser, or with a token from standard input
     Login(login::Login),
     /// Delete a cluster's token from this machine
     Logout,
@@ -357,6 +359,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Provider(args) => resource::provider(context, args),
         Command::Key(args) => key::key(context, args),
         Command::Dashboard(args) => dashboard::dashboard(context, args),
+        Command::User(args) => user::user(context, args),
         Command::Token(args) => token::token(context, args),
         Command::Login(args) => login::login(context, args),
         Command::Logout => login::logout(context),

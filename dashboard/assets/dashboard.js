@@ -186,9 +186,9 @@ function element(name, className, text = "") {
 }
 
 // Sends a form, shows its output in `result`, and returns its outcome.
-async function send(form, result) {
+async function send(form, result, action = form.getAttribute("action")) {
   const body = new URLSearchParams(new FormData(form));
-  const response = await fetch(form.getAttribute("action"), { method: "POST", headers: { Accept: "application/x-ndjson" }, body });
+  const response = await fetch(action, { method: "POST", headers: { Accept: "application/x-ndjson" }, body });
   const output = Object.assign(element("pre", "console"), { tabIndex: 0 });
   for await (const line of jsonLines(response)) {
     if (line.output === undefined) return line;
@@ -198,19 +198,39 @@ async function send(form, result) {
   throw new Error("the response has no outcome");
 }
 
+// Gets a challenge from `start`, has the browser answer it with a passkey, and sends the form with the answer.
+async function sendWithPasskey(form, result, start) {
+  if (!window.PublicKeyCredential?.parseRequestOptionsFromJSON) return { problem: "This browser is too old for passkeys." };
+  const begun = await send(form, result, start);
+  if (!begun.data) return begun;
+  const { options, state } = begun.data;
+  try {
+    const credential = await (options.user
+      ? navigator.credentials.create({ publicKey: PublicKeyCredential.parseCreationOptionsFromJSON(options) })
+      : navigator.credentials.get({ publicKey: PublicKeyCredential.parseRequestOptionsFromJSON(options) }));
+    form.elements.credential.value = JSON.stringify(credential);
+  } catch (error) {
+    return { problem: `The browser gave no passkey. ${error.message}` };
+  }
+  form.elements.state.value = state;
+  return send(form, result);
+}
+
 async function submit(form) {
   const result = form.nextElementSibling;
   form.setAttribute("aria-busy", "true");
   result.replaceChildren();
-  const outcome = await send(form, result).catch(() => undefined);
-  if (outcome?.go) {
+  const start = form.querySelector("[data-passkey]")?.dataset.passkey;
+  const lost = { problem: "The connection was lost. Check whether the change was made before you try again." };
+  const outcome = await (start ? sendWithPasskey(form, result, start) : send(form, result)).catch(() => lost);
+  if (outcome.go) {
     sessionStorage.setItem("toast", outcome.message);
     disconnect();
     return location.assign(outcome.go);
   }
   form.removeAttribute("aria-busy");
-  if (!outcome) {
-    const notice = element("p", "notice bad", "The connection was lost. Check whether the change was made before you try again.");
+  if (outcome.problem) {
+    const notice = element("p", "notice bad", outcome.problem);
     notice.setAttribute("role", "alert");
     result.append(notice);
   } else if (outcome.message) {
@@ -313,7 +333,7 @@ document.addEventListener("keydown", (event) => {
 const code = document.querySelector("[data-fragment]");
 if (code) {
   code.value = location.hash.slice(1);
-  history.replaceState(null, "", location.pathname);
+  history.replaceState(null, "", location.pathname + location.search);
   addEventListener("hashchange", () => location.reload());
 }
 for (const output of document.querySelectorAll("[data-follow]")) output.scrollTop = output.scrollHeight;

@@ -6,12 +6,13 @@ mod compose;
 mod config;
 mod create;
 mod data;
+mod people;
 mod previews;
 mod repository;
 mod run;
 
 use types::ApiError;
-use types::access::Role::{self, AppAdmin, AppDeploy, AppRead, ClusterAdmin};
+use types::access::Role::{self, AppAdmin, AppDeploy, AppPreview, AppRead, ClusterAdmin};
 
 use crate::core::form::Form;
 use crate::reply::{Outcome, Progress};
@@ -51,7 +52,7 @@ pub(crate) const TABLE: &[Action] = &[
     action("/apps/:app/promote/apply", AppDeploy, |request, form, _| app::promote(request, form)),
     action("/apps/:app/previews/on", AppAdmin, |request, form, _| previews::turn_on(request, form)),
     action("/apps/:app/previews/off", AppAdmin, |request, form, _| previews::turn_off(request, form)),
-    action("/apps/:app/previews/:preview/end", AppDeploy, |request, form, _| previews::end(request, form)),
+    action("/apps/:app/previews/:preview/end", AppPreview, |request, form, _| previews::end(request, form)),
     action("/apps/:app/repository/connect", AppAdmin, |request, form, _| repository::connect(request, form)),
     action("/apps/:app/repository/secret", AppAdmin, |request, _, _| repository::reveal(request)),
     action("/apps/:app/repository/webhook", AppAdmin, |request, _, _| repository::add_webhook(request)),
@@ -84,9 +85,17 @@ pub(crate) const TABLE: &[Action] = &[
     action("/alerts/add", AppAdmin, |request, form, _| cluster::add_alert(request, form)),
     action("/alerts/:destination/test", AppAdmin, |request, _, _| cluster::test_alert(request)),
     action("/alerts/:destination/remove", AppAdmin, |request, form, _| cluster::remove_alert(request, form)),
-    action("/access/tokens/add", AppAdmin, |request, form, _| cluster::add_token(request, form)),
-    action("/access/tokens/:token/remove", AppAdmin, |request, form, _| cluster::remove_token(request, form)),
-    action("/access/keys/add", AppAdmin, |request, form, _| cluster::add_key(request, form)),
-    action("/access/keys/:key/remove", AppAdmin, |request, form, _| cluster::remove_key(request, form)),
-    action("/sessions/:session/revoke", AppRead, |request, _, progress| cluster::revoke_session(request, progress)),
+    action("/people/invite", ClusterAdmin, |request, form, _| people::invite(request, form)),
+    action("/people/:user/grant", AppAdmin, |request, form, _| people::give_role(request, form)),
+    action("/people/:user/revoke", AppAdmin, |request, form, _| people::take_role(request, form)),
+    action("/people/:user/remove", ClusterAdmin, |request, form, _| people::remove_user(request, form)),
+    action("/account/passkeys/start", AppRead, |request, _, _| people::start_passkey(request)),
+    action("/account/passkeys/add", AppRead, |request, form, _| people::add_passkey(request, form)),
+    action("/account/passkeys/:passkey/remove", AppRead, |request, _, _| people::remove_passkey(request)),
+    action("/device/approve", AppRead, |request, form, _| people::approve_login(request, form)),
+    action("/access/tokens/add", AppRead, |request, form, _| people::add_token(request, form)),
+    action("/access/tokens/:token/remove", AppRead, |request, form, _| people::remove_token(request, form)),
+    action("/access/keys/add", AppRead, |request, form, _| people::add_key(request, form)),
+    action("/access/keys/:key/remove", AppRead, |request, form, _| people::remove_key(request, form)),
+    action("/sessions/:session/revoke", AppRead, |request, _, progress| people::revoke_session(request, progress)),
 ];

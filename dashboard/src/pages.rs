@@ -5,6 +5,7 @@ mod cluster;
 pub(crate) mod data;
 mod history;
 mod overview;
+mod people;
 mod project;
 mod releases;
 
@@ -56,7 +57,13 @@ pub(crate) const TABLE: &[Page] = &[
     page("/hosts/:host", "host", ClusterAdmin, cluster::host),
     page("/backups", "backups", ClusterAdmin, |request| list("backups", request.get(&endpoints::BACKUPS, &[], &[]))),
     page("/alerts", "alerts", AppAdmin, cluster::alerts),
-    page("/access", "access", AppAdmin, cluster::access),
+    page("/people", "people", AppAdmin, |request| list("users", request.get(&endpoints::USERS, &[], &[]))),
+    page("/people/:user", "person", ClusterAdmin, |request| {
+        list("person", request.get(&endpoints::USER, &[request.param(0)], &[]))
+    }),
+    page("/access", "access", AppAdmin, people::access),
+    page("/account", "account", AppRead, people::account),
+    page("/device", "device", AppRead, |_| Ok(json!({}))),
     page("/audit", "audit", AppAdmin, cluster::audit),
     page("/sessions", "sessions", AppRead, |request| list("sessions", request.get(&endpoints::SESSIONS, &[], &[]))),
 ];
@@ -69,7 +76,7 @@ fn list(name: &str, response: Result<Value, ApiError>) -> Result<Value, ApiError
 impl Page {
     pub(crate) fn render(&self, request: &Request<'_>) -> Result<String, ApiError> {
         // First, so that an app of somebody else is "not found" whatever the role.
-        let app = request.app().map(|_| request.of_app(&endpoints::APP)).transpose()?;
+        let app = request.enter_app()?.map(|app| json!(app));
         request.need_role(self.role)?;
         let mut data = (self.load)(request)?;
         if let Some(app) = app {

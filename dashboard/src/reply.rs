@@ -45,9 +45,11 @@ pub(crate) enum Outcome {
     Go(String, String),
     /// A template and its data, to show below the form.
     Show(&'static str, Value),
+    /// Data for the script.
+    Data(Value),
 }
 
-/// The response to a form. The script gets JSON lines: any number of `{output}`, and then `{message, go}`, `{html}` or `{error}`.
+/// The response to a form. The script gets JSON lines: any number of `{output}`, and then `{message, go}`, `{html}`, `{data}` or `{error}`.
 /// A browser without scripts gets a redirect or a page at the end.
 pub(crate) struct Progress<'a, 'b> {
     call: &'a Call,
@@ -93,6 +95,7 @@ impl<'a, 'b> Progress<'a, 'b> {
                     return Ok(());
                 }
                 Ok(Outcome::Done(message)) => json!({ "title": message, "output": self.output }),
+                Ok(Outcome::Data(_)) => json!({ "title": "This needs JavaScript" }),
                 Ok(Outcome::Show(template, mut data)) => {
                     data["title"] = json!("Result");
                     data["content"] = json!(template);
@@ -107,6 +110,7 @@ impl<'a, 'b> Progress<'a, 'b> {
         }
         let last = match outcome {
             Ok(Outcome::Done(message)) => json!({ "message": message }),
+            Ok(Outcome::Data(data)) => json!({ "data": data }),
             Ok(Outcome::Go(message, location)) => json!({ "message": message, "go": location }),
             Ok(Outcome::Show(template, data)) => json!({ "html": render_for_user(template, data)? }),
             Err(error) => json!({ "error": render("error", &json!({ "error": error_data(&error) }))? }),

@@ -1,6 +1,6 @@
 //! The request of a signed-in user, and its calls to the API.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use stdx::Instant;
 use stdx::IntoTree as _;
 use types::access::Role;
+use types::app::App;
 use types::{ApiError, Code, Fault};
 
 use crate::core::security;
@@ -31,10 +32,23 @@ pub(crate) struct Request<'a> {
     /// The API, with the user's session.
     pub(crate) api: Client,
     pub(crate) user: Whoami,
+    /// The role for the app that the path names, once that is read, and otherwise the highest.
+    role: Cell<Role>,
     csrf_token: String,
     /// Whether the page is rendered for its event stream, without the layout around its content.
     pub(crate) is_live: bool,
     slow_data: RefCell<BTreeMap<&'static str, (Instant, Value)>>,
+}
+
+/// The client's address. The router drops this header unless it comes from a trusted proxy.
+pub(crate) fn address(call: &Call) -> Option<std::net::IpAddr> {
+    call.header("x-forwarded-for")?.split(',').next()?.trim().parse().ok()
+}
+
+/// The browser, for the lists of sessions and passkeys.
+pub(crate) fn client(call: &Call) -> String {
+    let address = address(call).map(|address| format!(", {address}")).unwrap_or_default();
+    crate::core::format::browser(call.header("user-agent").unwrap_or("unknown")) + &address
 }
 
 /// One of the dashboard's cookies.
@@ -64,7 +78,16 @@ impl<'a> Request<'a> {
         let user = api.clone().timeout(Some(FIRST_CALL_TIMEOUT)).call(&endpoints::WHOAMI, &[], &());
         let user = user.map_err(|error| explain_outage(error.into()))?;
         let csrf_token = security::csrf_token(secret);
-        Ok(Request { call, params, api, user, csrf_token, is_live: false, slow_data: RefCell::default() })
+        Ok(Request {
+            call,
+            params,
+            api,
+            role: Cell::new(user.grant.role),
+            user,
+            csrf_token,
+            is_live: false,
+            slow_data: RefCell::default(),
+        })
     }
 
     pub(crate) fn param(&self, index: usize) -> &str {
@@ -82,13 +105,26 @@ impl<'a> Request<'a> {
     }
 
     pub(crate) fn has_role(&self, role: Role) -> bool {
-        self.user.grant.role >= role
+        self.role.get() >= role
+    }
+
+    /// Reads the app that the path names, if any. The user's role is from then on the one for that app.
+    pub(crate) fn enter_app(&self) -> Result<Option<App>, ApiError> {
+        let app = self.app().map(|name| self.api.call(&endpoints::APP, &[name], &())).transpose()?;
+        app.iter().for_each(|app| self.role.set(self.user.grant.role_for(app).unwrap_or(Role::AppRead)));
+        Ok(app)
+    }
+
+    /// The origin at which the browser sees the dashboard.
+    pub(crate) fn origin(&self) -> String {
+        security::secure_origin(self.call.header("x-forwarded-proto"), self.call.header("host").unwrap_or(""))
+            .unwrap_or_default()
     }
 
     /// Refuses a page or an action that is not offered to the user.
     pub(crate) fn need_role(&self, role: Role) -> Result<(), ApiError> {
-        let Whoami { name, grant, .. } = &self.user;
-        let error = || Fault::RoleTooSmall.error(format!("this needs the role {role}, and {name} has {}", grant.role));
+        let (name, own) = (&self.user.name, self.role.get());
+        let error = || Fault::RoleTooSmall.error(format!("this needs the role {role}, and {name} has {own}"));
         self.has_role(role).then_some(()).ok_or_else(error)
     }
 
@@ -131,9 +167,11 @@ impl<'a> Request<'a> {
         data["query"] = json!(self.call.queries().into_map());
         data["is_live"] = json!(self.is_live);
         data["can"] = json!({
+            "preview": self.has_role(Role::AppPreview),
+            "team": self.user.grant.role >= Role::AppAdmin,
             "deploy": self.has_role(Role::AppDeploy),
             "admin": self.has_role(Role::AppAdmin),
-            "create": self.has_role(Role::AppAdmin) && self.user.grant.apps.is_empty(),
+            "create": self.user.grant.role >= Role::AppAdmin && self.user.grant.apps.is_empty(),
             "cluster": self.has_role(Role::ClusterAdmin),
         });
         render(template, &data)

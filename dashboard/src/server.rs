@@ -169,8 +169,10 @@ impl Dashboard {
         });
         match admitted {
             Ok((form, action, request)) => {
-                let outcome =
-                    request.need_role(action.role).and_then(|()| (action.run)(&request, &form, &mut progress));
+                let outcome = request
+                    .enter_app()
+                    .and_then(|_| request.need_role(action.role))
+                    .and_then(|()| (action.run)(&request, &form, &mut progress));
                 progress.finish(outcome, &|template, data| request.render(template, data))
             }
             Err(error) => progress.finish(Err(error), &anonymous),

@@ -1,10 +1,12 @@
-//! Signs a browser in with a link, a token or OpenID Connect. Each ends with a session of the API, whose secret is the cookie.
+//! Signs a browser in with a passkey, a link, a token or OpenID Connect. Each ends with a session of the API, whose secret is the cookie.
 
-use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
-use api::controller::{self as endpoints, CreatedSession, LinkSignIn, NewSession, OidcSignIn, OidcStart};
-use api::dashboard::{LINK_PATH, OIDC_PATH};
+use api::controller::{
+    self as endpoints, CreatedSession, DeviceApproval, LinkSignIn, NewSession, OidcSignIn, OidcStart, PasskeyResponse,
+    PasskeyStart,
+};
+use api::dashboard::{INVITATION_PATH, LINK_PATH, OIDC_PATH};
 use api::keyring::Confidential;
 use os::clock::WallTime;
 use rpc::Client;
@@ -14,12 +16,11 @@ use serde_json::json;
 use types::{ApiError, Code};
 
 use crate::core::form::Form;
-use crate::core::format;
 use crate::core::security::{self, OIDC_COOKIE, SESSION_COOKIE, SIGN_IN_COOKIE, derive, local_path, set_cookie};
 use crate::core::throttle::Throttle;
 use crate::render::{error_data, render};
 use crate::reply::{self, HTML, Outcome};
-use crate::request::{FIRST_CALL_TIMEOUT, cookie};
+use crate::request::{FIRST_CALL_TIMEOUT, address, client, cookie};
 
 /// The time for which a sign-in form can stay open, and the time at the OpenID provider, in seconds.
 const FORM_AGE_S: u64 = 86_400;
@@ -39,20 +40,10 @@ impl SignIn<'_> {
         self.call.path().split('/').nth(1) == Some("sign-in")
     }
 
-    /// The client's address. The router drops this header unless it comes from a trusted proxy.
-    fn address(&self) -> Option<IpAddr> {
-        self.call.header("x-forwarded-for")?.split(',').next()?.trim().parse().ok()
-    }
-
-    /// The browser, for the list of sessions.
-    fn client(&self) -> String {
-        let address = self.address().map(|address| format!(", {address}")).unwrap_or_default();
-        format::browser(self.call.header("user-agent").unwrap_or("unknown")) + &address
-    }
-
     /// Makes an attempt, unless too many of this client's have failed.
     fn throttled<T>(&self, attempt: impl FnOnce() -> Result<T, ApiError>) -> Result<T, ApiError> {
-        let client = self.address().map(|address| os::socket::client_prefix(address).to_string()).unwrap_or_default();
+        let client =
+            address(self.call).map(|address| os::socket::client_prefix(address).to_string()).unwrap_or_default();
         let throttle = || self.throttle.lock().unwrap_or_else(PoisonError::into_inner);
         throttle().begin(os::clock::now(), &client).map_err(|wait| {
             ApiError::new(Code::RateLimited, "too many sign-ins from your address have failed")
@@ -85,13 +76,16 @@ impl SignIn<'_> {
         let nonce = cookie(self.call, SIGN_IN_COOKIE).map_or_else(os::entropy::secret, str::to_owned);
         exchange.add_header("Set-Cookie", &set_cookie(SIGN_IN_COOKIE, &nonce, FORM_AGE_S));
         let options = self.api.clone().timeout(Some(FIRST_CALL_TIMEOUT)).call(&endpoints::SIGN_IN_OPTIONS, &[], &());
-        let issuer = options.ok().and_then(|options| options.oidc_issuer);
+        let options = options.unwrap_or_default();
         let data = json!({
             "csrf": security::csrf_token(&nonce),
             "next": local_path(self.call.query("next").unwrap_or("/")),
             "has_ended": self.call.query("ended").is_some(),
             "is_link": is_link && !is_from_app,
-            "provider": issuer.as_ref().and_then(|issuer| issuer.split('/').nth(2)),
+            "is_invitation": self.call.path() == INVITATION_PATH,
+            "user_code": self.call.query("code").filter(|_| self.call.path() == INVITATION_PATH),
+            "has_users": options.has_users,
+            "provider": options.oidc_issuer.as_ref().and_then(|issuer| issuer.split('/').nth(2)),
             "error": error.as_ref().map(error_data),
         });
         let status = error.map_or(200, |error| error.code.status());
@@ -101,9 +95,21 @@ impl SignIn<'_> {
 
     pub(crate) fn post(&self, form: &Form, exchange: &mut Exchange<'_>) -> Result<Outcome, ApiError> {
         let next = local_path(form.raw("next"));
-        let client = self.client();
+        let client = client(self.call);
         let session = match self.call.path() {
             OIDC_PATH => return self.start_oidc(next, exchange),
+            "/sign-in/passkey/start" => {
+                // The fragment of an invitation link also has the API's address.
+                let code = form.text("code").split('.').next().map(|code| Confidential(code.to_owned()));
+                let start = PasskeyStart {
+                    origin: self.origin.to_owned(),
+                    invitation: code.filter(|_| form.raw("joins") == "on"),
+                };
+                return Ok(Outcome::Data(json!(self.api.call(&endpoints::SIGN_IN_PASSKEY_START, &[], &start)?)));
+            }
+            "/sign-in/passkey" => self.throttled(|| {
+                Ok(self.api.call(&endpoints::SIGN_IN_PASSKEY, &[], &passkey_response(self.call, form)?)?)
+            }),
             LINK_PATH => self.throttled(|| {
                 let request = LinkSignIn { code: Confidential(form.text("code").to_owned()), client };
                 Ok(self.api.call(&endpoints::SIGN_IN_LINK, &[], &request)?)
@@ -118,6 +124,11 @@ impl SignIn<'_> {
             }),
         }?;
         keep_session(exchange, &session);
+        if let Ok(code) = form.required("user_code") {
+            let api = self.api.clone().header("Authorization", format!("Bearer {}", session.secret.0));
+            api.call(&endpoints::DEVICE_APPROVE, &[], &DeviceApproval { user_code: code.to_owned() })?;
+            return Ok(Outcome::Go("You have joined. Go back to your terminal".to_owned(), next.to_owned()));
+        }
         Ok(Outcome::Go(format!("Signed in as {}", session.session.name), next.to_owned()))
     }
 
@@ -149,11 +160,18 @@ impl SignIn<'_> {
             redirect_uri: format!("{}{OIDC_PATH}", self.origin),
             code: Confidential(code.to_owned()),
             verifier: Confidential(verifier.to_owned()),
-            client: self.client(),
+            client: client(self.call),
         };
         keep_session(exchange, &self.throttled(|| Ok(self.api.call(&endpoints::SIGN_IN_OIDC, &[], &request)?))?);
         Ok(local_path(&percent_decode(next).unwrap_or_default()).to_owned())
     }
+}
+
+/// The result of a WebAuthn ceremony, which the script has put into a form.
+pub(crate) fn passkey_response(call: &Call, form: &Form) -> Result<PasskeyResponse, ApiError> {
+    let credential = serde_json::from_str(form.raw("credential"));
+    let credential = credential.map_err(|_| ApiError::invalid("credential", "is missing: passkeys need JavaScript"))?;
+    Ok(PasskeyResponse { state: form.raw("state").to_owned(), credential, client: client(call) })
 }
 
 fn keep_session(exchange: &mut Exchange<'_>, created: &CreatedSession) {

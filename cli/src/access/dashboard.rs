@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use api::controller::{self as endpoints, OidcRule, OidcSettings, OidcStatus};
+use api::controller::{self as endpoints, OidcRule, OidcRuleChange, OidcSettings, OidcStatus};
 use api::keyring::Confidential;
 use clap::{Args, Subcommand};
 
@@ -41,6 +41,17 @@ enum OidcVerb {
     Show,
     /// Replace the settings; prompts for the client secret, or reads standard input
     Set(Box<OidcFlags>),
+    /// Add a rule, and keep the others
+    Allow {
+        /// The role for group:NAME, an e-mail address or *@DOMAIN; an APP may be project:NAME[/ENVIRONMENT]
+        #[arg(value_name = "USERS=ROLE[:APP,APP]", value_parser = parse_rule)]
+        rule: OidcRule,
+    },
+    /// Remove the rules for a group, an address or a domain
+    Disallow {
+        /// group:NAME, an e-mail address or *@DOMAIN
+        users: String,
+    },
     /// Turn it off, and end its sessions
     Off,
 }
@@ -52,8 +63,8 @@ struct OidcFlags {
     /// Client id at the provider
     #[arg(long, value_name = "ID")]
     client_id: String,
-    /// Give a role to group:NAME, an e-mail address or *@DOMAIN; may be repeated
-    #[arg(long, required = true, value_name = "USERS=ROLE[:APP,APP]", value_parser = parse_rule)]
+    /// Give a role to group:NAME, an e-mail address or *@DOMAIN; may be repeated; default: the present rules
+    #[arg(long, value_name = "USERS=ROLE[:APP,APP]", value_parser = parse_rule)]
     allow: Vec<OidcRule>,
     /// Claim that lists a user's groups; default: groups
     #[arg(long, value_name = "NAME")]
@@ -61,6 +72,12 @@ struct OidcFlags {
     /// Scopes to request; default: openid,email,profile, and groups if the provider offers it
     #[arg(long, value_name = "SCOPES", value_delimiter = ',')]
     scopes: Vec<String>,
+    /// Count every e-mail address as verified; only for providers at which users cannot choose theirs, such as Entra
+    #[arg(long)]
+    trust_addresses: bool,
+    /// Days after a user's last sign-in at which their access lapses; default: 14
+    #[arg(long, value_name = "N")]
+    lapse_days: Option<u32>,
     /// Extra CA certificate to trust (PEM)
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
@@ -86,6 +103,12 @@ pub(crate) fn dashboard(context: &Context, args: Dashboard) -> Result<()> {
         }
         Some(Verb::Oidc { verb: None | Some(OidcVerb::Show) }) => controller.call(&endpoints::OIDC, &[], &())?,
         Some(Verb::Oidc { verb: Some(OidcVerb::Off) }) => controller.call(&endpoints::OIDC_DELETE, &[], &())?,
+        Some(Verb::Oidc { verb: Some(OidcVerb::Allow { rule }) }) => {
+            controller.call(&endpoints::OIDC_RULE_SET, &[], &OidcRuleChange::Add(rule))?
+        }
+        Some(Verb::Oidc { verb: Some(OidcVerb::Disallow { users }) }) => {
+            controller.call(&endpoints::OIDC_RULE_SET, &[], &OidcRuleChange::Remove(users))?
+        }
         Some(Verb::Oidc { verb: Some(OidcVerb::Set(flags)) }) => {
             let settings = OidcSettings {
                 ca: flags.ca.as_deref().map(input::text).transpose()?.unwrap_or_default(),
@@ -94,9 +117,14 @@ pub(crate) fn dashboard(context: &Context, args: Dashboard) -> Result<()> {
                 client_id: flags.client_id,
                 groups_claim: flags.groups_claim.unwrap_or_default(),
                 scopes: flags.scopes,
-                rules: flags.allow,
-                trust_addresses: false,
-                lapse_days: None,
+                rules: match flags.allow.is_empty() {
+                    true => {
+                        controller.call(&endpoints::OIDC, &[], &())?.settings.map(|old| old.rules).unwrap_or_default()
+                    }
+                    false => flags.allow,
+                },
+                trust_addresses: flags.trust_addresses,
+                lapse_days: flags.lapse_days,
             };
             controller.call(&endpoints::OIDC_SET, &[], &settings)?
         }
@@ -150,6 +178,11 @@ fn show_oidc(context: &Context, status: &OidcStatus) -> Result<()> {
     status.redirect_uri.iter().for_each(|uri| line("Redirect URI", uri));
     let Some(settings) = &status.settings else { return Ok(()) };
     line("Client", &settings.client_id);
+    line("Addresses", if settings.trust_addresses { "all are trusted" } else { "only verified ones count" });
+    settings.lapse_days.iter().for_each(|days| line("Lapse", &format!("{days} days after the last sign-in")));
+    if settings.rules.is_empty() {
+        term::note("only invited users can sign in; `slipway dashboard oidc allow group:ops=app-admin` adds a rule");
+    }
     for rule in &settings.rules {
         let apps = if rule.apps.is_empty() { String::new() } else { format!(":{}", rule.apps.join(",")) };
         line("Allow", &format!("{}={}{apps}", rule.users, rule.role));

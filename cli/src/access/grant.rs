@@ -1,21 +1,72 @@
-//! Describes the permissions of a token or a key, and how a change reduces them.
+//! Reads and describes the permissions of a token or a key, and how a change reduces them.
 
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use api::controller as endpoints;
+use clap::Args;
 use types::AppId;
-use types::access::{Grant, Role};
+use types::access::{Grant, Ownership, Role};
 use types::app::App;
+
+use crate::support::context::Context;
+use crate::support::term;
 
 fn names<'a>(ids: impl IntoIterator<Item = &'a AppId>, apps: &[App]) -> String {
     let name = |id: &AppId| apps.iter().find(|app| app.id == *id).map_or(id.to_string(), |app| app.name.to_string());
     ids.into_iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
-/// The apps that a grant covers.
+/// The apps that a grant's highest role covers, followed by its lower roles.
 pub(crate) fn scope(grant: &Grant, apps: &[App]) -> String {
-    match (grant.role, grant.apps.is_empty()) {
-        (Role::ClusterAdmin, _) => "everything".to_owned(),
+    let of = |ids: &BTreeSet<AppId>| if ids.is_empty() { "all apps".to_owned() } else { names(ids, apps) };
+    let lower: String = grant.parts().skip(1).map(|(role, ids)| format!("; {role} for {}", of(ids))).collect();
+    match grant.role {
+        Role::ClusterAdmin => "everything".to_owned(),
         _ if grant.is_metrics() => "the cluster's metrics".to_owned(),
-        (_, true) => "all apps".to_owned(),
-        (_, false) => names(&grant.apps, apps),
+        _ if *grant == Grant::nothing() => "no app".to_owned(),
+        _ => of(&grant.apps) + &lower,
+    }
+}
+
+/// The party that a token or a key ends with.
+pub(crate) fn owner(ownership: &Ownership) -> String {
+    let token = ownership.parent_token.as_ref().map(|id| format!("token {id}"));
+    ownership.user.clone().or(token).unwrap_or_else(|| "the team".to_owned())
+}
+
+/// The flags that give a new token or key its permissions.
+#[derive(Debug, Args)]
+pub(crate) struct GrantFlags {
+    /// Role: app-read, app-preview, app-deploy, app-admin or cluster-admin; default: app-deploy, or yours if that is lower
+    #[arg(long)]
+    role: Option<Role>,
+    /// Limit it to an app, or to the present apps of project:NAME[/ENVIRONMENT]; repeat for several; default: all your apps
+    #[arg(long = "for", value_name = "APP")]
+    apps: Vec<String>,
+    /// Create it for the team, so that it outlasts your user, as CI needs it
+    #[arg(long)]
+    pub(crate) service: bool,
+    /// Days until it expires; default: never
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=3650))]
+    days: Option<u64>,
+}
+
+impl GrantFlags {
+    /// The role and the apps to request.
+    pub(crate) fn resolve(&self, context: &Context) -> Result<(Role, Vec<String>)> {
+        let apps = context.scope(self.apps.clone());
+        if self.role.is_some() || !context.is_remote()? {
+            return Ok((self.role.unwrap_or_default(), apps));
+        }
+        let who = context.controller()?.call(&endpoints::WHOAMI, &[], &())?;
+        // One that follows its user gains the roles that the user gains.
+        let own = who.ownership.role_max.filter(|_| apps.is_empty() && !self.service).unwrap_or(who.grant.role);
+        Ok((own.min(Role::AppDeploy), apps))
+    }
+
+    pub(crate) fn lifetime_s(&self) -> Option<u64> {
+        self.days.map(|days| days * 24 * 3600)
     }
 }
 
@@ -23,6 +74,17 @@ pub(crate) fn scope(grant: &Grant, apps: &[App]) -> String {
 pub(crate) fn summary(grant: &Grant, expires_at: Option<&str>, apps: &[App]) -> String {
     let expiry = expires_at.map_or_else(|| "never expires".to_owned(), |end| format!("expires {end}"));
     format!("role {} for {}; {expiry}", grant.role, scope(grant, apps))
+}
+
+/// The note on a new token or key that does not outlast its creator.
+pub(crate) fn note_owner(ownership: &Ownership) {
+    match (&ownership.user, &ownership.parent_token) {
+        (Some(user), _) => {
+            term::note(&format!("it is {user}'s, and never has more permissions; --service creates one for the team"))
+        }
+        (None, Some(_)) => term::note("it ends with the token that you are logged in with"),
+        (None, None) => {}
+    }
 }
 
 /// The permissions that are lost when one grant and expiry replace another.

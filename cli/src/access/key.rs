@@ -10,7 +10,7 @@ use types::Fault;
 use types::access::Role;
 use types::app::SshKey;
 
-use crate::access::grant;
+use crate::access::grant::{self, GrantFlags};
 use crate::support::context::{Context, named};
 use crate::support::input;
 use crate::support::local_user::LocalUser;
@@ -30,15 +30,8 @@ enum Verb {
     Add {
         /// Public key file, or `-` for standard input; default: your key in ~/.ssh
         file: Option<PathBuf>,
-        /// Role: app-read, app-deploy, app-admin or cluster-admin
-        #[arg(long, default_value_t = Role::AppDeploy)]
-        role: Role,
-        /// Limit the key to this app; repeat for several; default: all apps
-        #[arg(long = "for", value_name = "APP")]
-        apps: Vec<String>,
-        /// Days until it expires; default: never
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=3650))]
-        days: Option<u64>,
+        #[command(flatten)]
+        grant: GrantFlags,
     },
     /// Revoke a key
     Remove {
@@ -70,24 +63,25 @@ pub(crate) fn key(context: &Context, args: Key) -> Result<()> {
                     term::age_of(key.last_used_at.as_deref()),
                     key.expires_at.clone().unwrap_or_else(|| "never".to_owned()),
                     term::age_of(key.created_at.as_deref()),
+                    grant::owner(&key.ownership),
+                    key.created_by.clone(),
                 ]
             };
             let rows: Vec<Vec<String>> = keys.iter().map(row).collect();
-            term::table(&["FINGERPRINT", "COMMENT", "ROLE", "APPS", "LAST USED", "EXPIRES", "AGE"], &rows);
+            term::table(
+                &["FINGERPRINT", "COMMENT", "ROLE", "APPS", "LAST USED", "EXPIRES", "AGE", "OWNER", "ADDED BY"],
+                &rows,
+            );
         }
-        Verb::Add { file, role, apps, days } => {
-            let new = NewSshKey {
-                key: read_key(file)?,
-                role,
-                apps: context.scope(apps),
-                expires_in_s: days.map(|days| days * 24 * 3600),
-                service: false,
-            };
+        Verb::Add { file, grant: flags } => {
+            let (key, (role, apps)) = (read_key(file)?, flags.resolve(context)?);
+            let new = NewSshKey { key, role, apps, expires_in_s: flags.lifetime_s(), service: flags.service };
             let (added, granted) = register(&controller, &new)?;
             if context.format == Format::Json {
                 return term::json(&added);
             }
             term::out(&term::field(&format!("Added {} {}: {granted}", added.fingerprint, added.comment)));
+            grant::note_owner(&added.ownership);
         }
         Verb::Remove { key, consent } => {
             consent.confirm(&format!("removing the key {key}"), "remove")?;
@@ -136,7 +130,7 @@ fn read_key(file: Option<PathBuf>) -> Result<String> {
 }
 
 /// Register this user's SSH key, generating one if there is none.
-pub(crate) fn add_own(controller: &Client) -> Result<()> {
+pub(crate) fn add_own(controller: &Client, role: Role) -> Result<()> {
     let user = LocalUser::here()?;
     if default_key(&user).is_none() {
         let file = user.home.join(".ssh/id_ed25519");
@@ -151,11 +145,16 @@ pub(crate) fn add_own(controller: &Client) -> Result<()> {
             term::note(&format!("created the SSH key {}", file.display()));
         }
     }
-    let new =
-        NewSshKey { key: read_key(None)?, role: Role::AppDeploy, apps: Vec::new(), expires_in_s: None, service: false };
+    let new = NewSshKey { key: read_key(None)?, role, ..NewSshKey::default() };
     let (added, granted) = register(controller, &new)?;
     term::note(&format!("added your SSH key {} {}: {granted}", added.fingerprint, added.comment));
     Ok(())
+}
+
+/// Whether the key that ssh would offer is among the caller's.
+pub(crate) fn is_registered(controller: &Client) -> Result<bool> {
+    let Ok(own) = read_key(None) else { return Ok(false) };
+    Ok(controller.call(&endpoints::KEYS, &[], &())?.iter().any(|key| own.starts_with(&key.public)))
 }
 
 /// Whether this user may have a key: a file for ssh, an agent, or an ssh command of their own.

@@ -4,13 +4,18 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use api::controller::{self as endpoints, Whoami};
+use api::controller::{self as endpoints, InvitationLink, SignInOptions, Whoami};
+use api::dashboard::INVITATION_PATH;
 use clap::Args;
 use rpc::remote::Remote;
+use types::access::Role;
+use types::app::App;
+use types::compose::{META_PROJECT, home_of};
 use types::{ApiError, Fault};
 
-use crate::access::grant;
+use crate::access::{browser, grant, key};
 use crate::support::context::Context;
+use crate::support::git_remote::{self, Receiver};
 use crate::support::input;
 use crate::support::local_user::LocalUser;
 use crate::support::logins::{self, Cluster, Clusters};
@@ -19,9 +24,12 @@ use crate::support::term::{self, Format};
 /// Time for a cluster to check a token.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The apps for which a login prints the command that pushes.
+const PUSH_HINTS_MAX: usize = 5;
+
 #[derive(Debug, Args)]
 pub(crate) struct Login {
-    /// ADDRESS or ADDRESS:PORT of a host, or several separated by commas; default: the current cluster
+    /// An invitation link, or ADDRESS[:PORT] of a host, or several separated by commas; default: the current cluster
     address: Option<String>,
     /// The pin of the cluster's certificate, as `slipway token create` prints it; without it you are asked to confirm the certificate
     #[arg(long, value_name = "DIGEST")]
@@ -29,16 +37,27 @@ pub(crate) struct Login {
     /// The cluster's name on this machine; default: its address
     #[arg(long)]
     name: Option<String>,
+    /// Approve the login in a browser, and read no token
+    #[arg(long)]
+    browser: bool,
+    /// Register your SSH key without asking; one is created if you have none
+    #[arg(long)]
+    add_key: bool,
 }
 
 /// Read a token from standard input, and check it with the cluster.
 pub(crate) fn authenticate(address: String, pin: String) -> Result<(Cluster, Whoami)> {
-    let token = input::asked("the token")?.trim().to_owned();
+    with_token(address, pin, input::asked("the token")?.trim().to_owned())
+}
+
+fn with_token(address: String, pin: String, token: String) -> Result<(Cluster, Whoami)> {
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         let error = Fault::Validation.error("standard input must have the token's secret, and nothing else");
-        bail!(error.hint("`slipway token create` prints it; type it when asked, or add `< FILE`"));
+        bail!(error.hint(
+            "`slipway token create` prints it; type it when asked, or add `< FILE`; a user adds --browser instead"
+        ));
     }
-    let cluster = Cluster { address, pin, token };
+    let cluster = Cluster { address, pin, token, owns_token: false };
     let who = cluster.controller().timeout(Some(LOGIN_TIMEOUT)).call(&endpoints::WHOAMI, &[], &());
     let who = who.with_context(|| format!("log in to {}", cluster.address))?;
     Ok((cluster, who))
@@ -83,13 +102,21 @@ fn confirm_pin(address: &str) -> Result<String> {
 pub(crate) fn login(context: &Context, args: Login) -> Result<()> {
     let user = LocalUser::here()?;
     let mut known = logins::read(&user)?;
-    let (name, address) = choose(&known, args.name.as_deref().or(context.cluster_if_named()), args.address.as_deref())?;
-    let pin = args.pin.or_else(|| known.clusters.get(&name).map(|cluster| cluster.pin.clone()));
+    let invitation = args.address.as_deref().map(invitation).transpose()?.flatten();
+    let address = invitation.as_ref().map(|link| link.address.as_str()).or(args.address.as_deref());
+    let (name, address) = choose(&known, args.name.as_deref().or(context.cluster_if_named()), address)?;
+    let pin =
+        args.pin.clone().or_else(|| invitation.as_ref().map(|link| link.pin.clone()).filter(|pin| !pin.is_empty()));
+    let pin = pin.or_else(|| known.clusters.get(&name).map(|cluster| cluster.pin.clone()));
     let pin = pin.map_or_else(|| confirm_pin(&address), Ok)?;
-    let (cluster, who) = authenticate(address, pin)?;
-    known.clusters.insert(name.clone(), cluster.clone());
+    let (cluster, who) =
+        sign_in(Cluster { address, pin, token: String::new(), owns_token: true }, &args, invitation.as_ref())?;
+    let replaced = known.clusters.insert(name.clone(), cluster.clone());
     known.default = Some(name.clone());
     logins::save(&user, &known)?;
+    if let Some(old) = replaced.filter(|old| old.owns_token && old.token != cluster.token) {
+        revoke(&old);
+    }
     if context.format == Format::Json {
         term::json(&serde_json::json!({ "cluster": name, "address": cluster.address, "identity": who }))?;
     } else {
@@ -98,7 +125,69 @@ pub(crate) fn login(context: &Context, args: Login) -> Result<()> {
     if context.elsewhere()?.as_ref() != Some(&cluster) {
         term::note(&format!("commands here use another cluster unless you add --cluster {name}"));
     }
+    if args.add_key || cluster.owns_token {
+        set_up_git(&context.with_cluster(&name), &who, args.add_key)
+            .context("you are logged in, but git is not set up")?;
+    }
     Ok(())
+}
+
+/// The parts of an argument that is an invitation link.
+fn invitation(text: &str) -> Result<Option<InvitationLink>, ApiError> {
+    let cut =
+        || Fault::Validation.error("the invitation link is incomplete").hint("copy all of it, with the part after #");
+    text.contains(INVITATION_PATH).then(|| InvitationLink::parse(text.trim()).ok_or_else(cut)).transpose()
+}
+
+/// Get a token from standard input or through a browser. A terminal offers both, if the cluster has users.
+fn sign_in(cluster: Cluster, args: &Login, invitation: Option<&InvitationLink>) -> Result<(Cluster, Whoami)> {
+    let controller = cluster.controller().timeout(Some(LOGIN_TIMEOUT));
+    if !args.browser && invitation.is_none() {
+        let options = || controller.call(&endpoints::SIGN_IN_OPTIONS, &[], &()).unwrap_or_default();
+        let has_browser = |options: SignInOptions| {
+            options.dashboard.is_some() && (options.has_users || options.oidc_issuer.is_some())
+        };
+        if !std::io::stdin().is_terminal() || !has_browser(options()) {
+            return authenticate(cluster.address, cluster.pin);
+        }
+        let typed = input::asked("the token, or press Enter to sign in with a browser")?;
+        if !typed.trim().is_empty() {
+            return with_token(cluster.address, cluster.pin, typed.trim().to_owned());
+        }
+    }
+    let (cluster, who) = with_token(cluster.address, cluster.pin, browser::token(&controller, invitation)?)?;
+    Ok((Cluster { owns_token: true, ..cluster }, who))
+}
+
+/// Offer to register the user's SSH key, and print the commands that push.
+fn set_up_git(context: &Context, who: &Whoami, is_wanted: bool) -> Result<()> {
+    let controller = context.controller()?;
+    if !key::is_registered(&controller)? {
+        if !is_wanted && !input::offer("Register your SSH key for git push?")? {
+            term::note("`slipway key add` registers your SSH key for git push");
+            return Ok(());
+        }
+        // A key reaches only the git receiver, where a project needs app-admin.
+        key::add_own(&controller, who.ownership.role_max.unwrap_or(who.grant.role).min(Role::AppAdmin))?;
+    }
+    let receiver = Receiver::of(&context.front()?);
+    git_remote::trust(context, &receiver);
+    let apps = controller.call_query(&endpoints::APPS, &[], &[("system", "none")], &())?;
+    let is_pushed =
+        |app: &&App| app.preview.is_none() && (!app.meta.contains_key(META_PROJECT) || home_of(app).is_some());
+    let pushed = apps.iter().filter(is_pushed).filter(|app| who.grant.allows(Role::AppPreview, *app));
+    for app in pushed.take(PUSH_HINTS_MAX) {
+        let branch = if who.grant.allows(Role::AppDeploy, app) { "main" } else { "refs/heads/BRANCH" };
+        term::note(&format!("next: git push {} HEAD:{branch}", receiver.url(app.name.as_str())));
+    }
+    Ok(())
+}
+
+/// Revoke the token of a login. Returns whether it no longer works.
+fn revoke(cluster: &Cluster) -> bool {
+    let id = cluster.token.split('_').nth(1).unwrap_or_default();
+    let revoked = cluster.controller().timeout(Some(LOGIN_TIMEOUT)).call(&endpoints::TOKEN_DELETE, &[id], &());
+    revoked.map_err(ApiError::from).map_or_else(|error| error.fault() == Fault::TokenUnknown, |_| true)
 }
 
 pub(crate) fn logout(context: &Context) -> Result<()> {
@@ -115,11 +204,14 @@ pub(crate) fn logout(context: &Context) -> Result<()> {
         term::note("you are not logged in");
         return Ok(());
     };
-    known.clusters.remove(&name).ok_or_else(|| ApiError::not_found("cluster", &name))?;
+    let cluster = known.clusters.remove(&name).ok_or_else(|| ApiError::not_found("cluster", &name))?;
     known.default = known.default.filter(|default| *default != name);
     logins::save(&user, &known)?;
     term::out(&format!("Logged out of {name}"));
-    term::note("the token is deleted from this machine, but stays valid until `slipway token remove` revokes it");
+    term::note(match cluster.owns_token && revoke(&cluster) {
+        true => "its token is revoked",
+        false => "the token is deleted from this machine, but stays valid until `slipway token remove` revokes it",
+    });
     Ok(())
 }
 
@@ -132,6 +224,9 @@ pub(crate) fn whoami(context: &Context) -> Result<()> {
     term::out(&who.name);
     let cluster = context.elsewhere()?.map_or_else(|| "this host".to_owned(), |cluster| cluster.address);
     term::out(&format!("on {cluster}: {}", permissions(&controller, &who)));
+    if let Some(end) = &who.lapses_at {
+        term::out(&format!("access from the identity provider lapses {end}, unless you sign in there again"));
+    }
     Ok(())
 }
 
@@ -147,7 +242,8 @@ mod tests {
 
     #[test]
     fn login_keeps_the_name_of_a_known_address_and_never_takes_that_of_another() {
-        let home = Cluster { address: "a:7400".to_owned(), pin: String::new(), token: String::new() };
+        let home =
+            Cluster { address: "a:7400".to_owned(), pin: String::new(), token: String::new(), owns_token: false };
         let known = Clusters { default: Some("home".to_owned()), clusters: [("home".to_owned(), home)].into() };
         let chosen = |name, address| choose(&known, name, address).map(|(name, address)| format!("{name} {address}"));
         assert_eq!(chosen(None, None).unwrap(), "home a:7400");

@@ -6,7 +6,8 @@ use clap::{Args, Subcommand};
 use os::clock::WallTime;
 use types::access::{METRICS_SCOPE, Role};
 
-use crate::access::grant;
+use crate::access::grant::{self, GrantFlags};
+use crate::access::holdings;
 use crate::support::context::{Context, named};
 use crate::support::term::{self, Format};
 
@@ -24,23 +25,19 @@ enum Verb {
     Create {
         /// Token name
         name: String,
-        /// Role: app-read, app-deploy, app-admin or cluster-admin
-        #[arg(long, default_value_t = Role::AppDeploy)]
-        role: Role,
-        /// Limit the token to this app; repeat for several; default: all apps
-        #[arg(long = "for", value_name = "APP")]
-        apps: Vec<String>,
+        #[command(flatten)]
+        grant: GrantFlags,
         /// Allow only `GET /metrics`, for the whole cluster, as Prometheus needs it
         #[arg(long, conflicts_with_all = ["role", "apps"])]
         metrics: bool,
-        /// Days until it expires; default: never
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=3650))]
-        days: Option<u64>,
     },
     /// Revoke a token
     Remove {
         /// Token name or id
         token: String,
+        /// Also revoke the tokens and keys that it created, and theirs
+        #[arg(long)]
+        descendants: bool,
         #[command(flatten)]
         consent: crate::support::input::Consent,
     },
@@ -59,19 +56,29 @@ pub(crate) struct Audit {
 pub(crate) fn token(context: &Context, args: Tokens) -> Result<()> {
     match args.verb.unwrap_or(Verb::List) {
         Verb::List => list(context),
-        Verb::Create { name, role, apps, metrics, days } => {
+        Verb::Create { name, grant: flags, metrics } => {
             let (role, apps) =
-                if metrics { (Role::AppRead, vec![METRICS_SCOPE.to_owned()]) } else { (role, context.scope(apps)) };
-            create(
-                context,
-                &NewToken { name, role, apps, expires_in_s: days.map(|days| days * 24 * 3600), service: false },
-            )
+                if metrics { (Role::AppRead, vec![METRICS_SCOPE.to_owned()]) } else { flags.resolve(context)? };
+            create(context, &NewToken { name, role, apps, expires_in_s: flags.lifetime_s(), service: flags.service })
         }
-        Verb::Remove { token, consent } => {
+        Verb::Remove { token, descendants, consent } => {
             consent.confirm(&format!("revoking token {token}, which cannot be undone"), &token)?;
             let controller = context.controller()?;
-            controller.call(&endpoints::TOKEN_DELETE, &[&token], &()).map_err(|error| named(error, "token", &token))?;
+            let query = Vec::from_iter(descendants.then_some(("descendants", "1")));
+            let result = controller.call_query(&endpoints::TOKEN_DELETE, &[&token], &query, &());
+            let result = result.map_err(|error| named(error, "token", &token))?;
+            if context.format == Format::Json {
+                return term::json(&result);
+            }
             term::out(&format!("Revoked token {token}"));
+            holdings::credentials("Revoked with it", &result.revoked);
+            holdings::credentials("Created with it, and still valid", &result.remaining);
+            holdings::remains(&result.remaining);
+            if !result.remaining.tokens.is_empty() || !result.remaining.keys.is_empty() {
+                term::note(
+                    "`slipway token remove NAME --descendants` and `slipway key remove FINGERPRINT` revoke these",
+                );
+            }
             Ok(())
         }
     }
@@ -102,10 +109,11 @@ fn list(context: &Context) -> Result<()> {
                     at => at.unwrap_or("never").to_owned(),
                 },
                 token.created_by.clone(),
+                grant::owner(&token.ownership),
             ]
         })
         .collect();
-    term::table(&["NAME", "ROLE", "FOR", "LAST USED", "EXPIRES", "CREATED BY"], &rows);
+    term::table(&["NAME", "ROLE", "FOR", "LAST USED", "EXPIRES", "CREATED BY", "OWNER"], &rows);
     Ok(())
 }
 
@@ -123,6 +131,7 @@ fn create(context: &Context, request: &NewToken) -> Result<()> {
     }
     term::out(&made.secret);
     term::note("store the secret above: it is not shown again");
+    grant::note_owner(&made.token.ownership);
     if made.token.grant.is_metrics() {
         term::note("next, give it to Prometheus as the bearer token for /metrics on this cluster's API");
     } else if let Some((address, pin)) = place {

@@ -99,7 +99,7 @@ pub(crate) fn create(context: &Context, args: &Create) -> Result<()> {
     let has_no_key = controller.call(&endpoints::KEYS, &[], &()).is_ok_and(|keys| keys.is_empty());
     if args.push {
         if has_no_key || !key::has_own() {
-            key::add_own(&controller)?;
+            key::add_own(&controller, types::access::Role::AppDeploy)?;
         }
         return git_remote::push(app.name.as_str());
     }

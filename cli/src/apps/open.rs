@@ -32,6 +32,11 @@ pub(crate) fn open(context: &Context) -> Result<()> {
 /// Prints a URL, and opens it if there is a browser. Returns whether one was started.
 pub(crate) fn show(url: &str) -> bool {
     term::out(url);
+    launch(url)
+}
+
+/// Opens a URL if there is a browser. Returns whether one was started.
+pub(crate) fn launch(url: &str) -> bool {
     let Some(browser) = browser() else { return false };
     // It is none of ours, and outlives this command.
     let started = Command::new(&browser).arg(url).stdout(Stdio::null()).stderr(Stdio::null()).spawn();

@@ -65,6 +65,11 @@ impl Context {
         Context { program, file, app, cluster, has_quorum: OnceLock::new(), format }
     }
 
+    /// The context of the same command for a saved cluster.
+    pub(crate) fn with_cluster(&self, name: &str) -> Context {
+        Context::new(self.program, self.file.clone(), self.app.clone(), Some(name.to_owned()), self.format)
+    }
+
     /// The value of `--config`.
     #[must_use]
     pub fn config_flag(&self) -> Option<&Path> {

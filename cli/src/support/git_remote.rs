@@ -104,6 +104,12 @@ pub(crate) fn add(context: &Context, receiver: &Receiver, app: &str) -> Result<(
                 .error(format!("add the git remote: {}", String::from_utf8_lossy(&output.stderr).trim()))
         );
     }
+    trust(context, receiver);
+    Ok(())
+}
+
+/// Let ssh know the receiver.
+pub(crate) fn trust(context: &Context, receiver: &Receiver) {
     match record_host_key(context, receiver) {
         Ok(Some(file)) => term::note(&format!("added the git receiver's key to {}", file.display())),
         Ok(None) => {}
@@ -111,7 +117,6 @@ pub(crate) fn add(context: &Context, receiver: &Receiver, app: &str) -> Result<(
             term::note(&format!("the git receiver's key was not recorded, so ssh will ask about it: {error:#}"))
         }
     }
-    Ok(())
 }
 
 /// Push the current commit. Its output goes to standard error, as git's does.

@@ -75,6 +75,16 @@ pub fn confirm(doing: &str, name: &str) -> Result<()> {
     expect(doing, name, io::stdin().lock())
 }
 
+/// Put a question whose default is yes. Without a terminal, the answer is no.
+pub(crate) fn offer(question: &str) -> Result<bool> {
+    if !io::stdin().is_terminal() {
+        return Ok(false);
+    }
+    term::note(&format!("{question} [Y/n]"));
+    let mut typed = String::new();
+    Ok(io::stdin().read_line(&mut typed)? > 0 && matches!(typed.trim().to_ascii_lowercase().as_str(), "" | "y" | "yes"))
+}
+
 /// The flag of a command that discards something, and that scripts have always run without a confirmation.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct Consent {

@@ -25,6 +25,9 @@ pub(crate) struct Cluster {
     /// The SHA-256 of its certificate, in base64.
     pub(crate) pin: String,
     pub(crate) token: String,
+    /// Whether a login through the browser created the token. Only this machine has it, so it ends with the login.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) owns_token: bool,
 }
 
 /// The file.
@@ -63,7 +66,7 @@ pub(crate) fn from_environment() -> Result<Option<Cluster>> {
         VARIABLES.into_iter().zip(&values).filter(|(_, value)| value.is_empty()).map(|(name, _)| name).collect();
     let [address, pin, token] = values;
     match missing.len() {
-        0 => Ok(Some(Cluster { address: with_port(&address), pin, token })),
+        0 => Ok(Some(Cluster { address: with_port(&address), pin, token, owns_token: false })),
         3 => Ok(None),
         _ => {
             let error = Fault::Validation.error(format!("{} must be set too", missing.join(" and ")));

@@ -1,14 +1,12 @@
-//! The actions on hosts, backups, alerts, tokens, keys and sessions.
+//! The actions on hosts, backups and alerts.
 
 use api::alerts::{AlertSettings, NewAlertDestination};
-use api::controller::{self as endpoints, BackupWork, CURRENT, NewBackupOperation, NewSshKey, NewToken};
+use api::controller::{self as endpoints, BackupWork, NewBackupOperation};
 use api::keyring::Confidential;
 use serde_json::json;
-use types::access::Role;
 use types::{ApiError, Code};
 
 use crate::core::form::Form;
-use crate::core::security::{SESSION_COOKIE, set_cookie};
 use crate::reply::{Outcome, Progress};
 use crate::request::Request;
 
@@ -68,51 +66,4 @@ pub(super) fn remove_alert(request: &Request<'_>, form: &Form) -> Result<Outcome
     form.confirm(request.param(0))?;
     let removed = request.api.call(&endpoints::ALERT_DESTINATION_DELETE, &[request.param(0)], &())?;
     Ok(Outcome::Done(format!("Removed {}", removed.address)))
-}
-
-/// The role, the apps and the lifetime in seconds of a new token or key.
-fn grant(form: &Form) -> Result<(Role, Vec<String>, Option<u64>), ApiError> {
-    let role = form.text("role").parse().map_err(|rule| ApiError::invalid("role", &format!("is unknown: {rule}")))?;
-    Ok((role, form.list("apps"), form.number("days")?.map(|days| u64::from(days) * 86_400)))
-}
-
-pub(super) fn add_token(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
-    let (role, apps, expires_in_s) = grant(form)?;
-    let new = NewToken { name: form.required("name")?.to_owned(), role, apps, expires_in_s, service: false };
-    let secret = request.api.call(&endpoints::TOKEN_CREATE, &[], &new)?.secret;
-    Ok(Outcome::Show("secret", json!({ "note": "Store this secret now. It is not shown again.", "secret": secret })))
-}
-
-pub(super) fn remove_token(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
-    // By its id, since a name can be `..`.
-    let tokens = request.api.call(&endpoints::TOKENS, &[], &())?;
-    let token = tokens.iter().find(|token| token.id.as_str() == request.param(0));
-    let name = &token.ok_or_else(|| ApiError::not_found("token", request.param(0)))?.name;
-    form.confirm(name)?;
-    request.api.call(&endpoints::TOKEN_DELETE, &[name], &())?;
-    Ok(Outcome::Done(format!("Revoked token {name}")))
-}
-
-pub(super) fn add_key(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
-    let (role, apps, expires_in_s) = grant(form)?;
-    let new = NewSshKey { key: form.required("key")?.to_owned(), role, apps, expires_in_s, service: false };
-    Ok(Outcome::Done(format!("Added {}", request.api.call(&endpoints::KEY_CREATE, &[], &new)?.fingerprint)))
-}
-
-pub(super) fn remove_key(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
-    let keys = request.api.call(&endpoints::KEYS, &[], &())?;
-    let key = keys.iter().find(|key| key.id.as_str() == request.param(0));
-    let key = key.ok_or_else(|| ApiError::not_found("key", request.param(0)))?;
-    form.confirm(Some(key.comment.trim()).filter(|comment| !comment.is_empty()).unwrap_or(key.id.as_str()))?;
-    request.api.call(&endpoints::KEY_DELETE, &[key.id.as_str()], &())?;
-    Ok(Outcome::Done(format!("Removed {}", key.fingerprint)))
-}
-
-pub(super) fn revoke_session(request: &Request<'_>, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {
-    request.api.call(&endpoints::SESSION_DELETE, &[request.param(0)], &())?;
-    if request.param(0) != CURRENT {
-        return Ok(Outcome::Done("Ended the session".to_owned()));
-    }
-    progress.exchange.add_header("Set-Cookie", &set_cookie(SESSION_COOKIE, "", 0));
-    Ok(Outcome::Go("Signed out".to_owned(), "/sign-in".to_owned()))
 }

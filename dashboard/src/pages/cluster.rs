@@ -1,15 +1,12 @@
-//! The pages of hosts, alerts, access and the audit log.
-
-use std::collections::BTreeMap;
+//! The pages of hosts, alerts and the audit log.
 
 use api::controller as endpoints;
 use serde_json::{Value, json};
 use types::ApiError;
-use types::access::Role;
 
 use super::app::{graphs, history_query, items, job_rows};
 use crate::limits::PAGE_ROWS;
-use crate::request::{Request, optional};
+use crate::request::Request;
 
 pub(super) fn host(request: &Request<'_>) -> Result<Value, ApiError> {
     let name = request.param(0);
@@ -36,20 +33,6 @@ pub(super) fn alerts(request: &Request<'_>) -> Result<Value, ApiError> {
         "conditions": request.get(&endpoints::CONDITIONS, &[], &[])?,
         "destinations": request.get(&endpoints::ALERT_DESTINATIONS, &[], &[])?,
     }))
-}
-
-pub(super) fn access(request: &Request<'_>) -> Result<Value, ApiError> {
-    let tokens = items(request.get(&endpoints::TOKENS, &[], &[])?);
-    let keys = items(request.get(&endpoints::KEYS, &[], &[])?);
-    let mut names = BTreeMap::new();
-    let ids = tokens.iter().chain(&keys).filter_map(|holder| holder["apps"].as_array()).flatten();
-    for id in ids.filter_map(Value::as_str) {
-        if !names.contains_key(id) {
-            names.insert(id, optional(request.get(&endpoints::APP, &[id], &[]))?.map(|app| app["name"].clone()));
-        }
-    }
-    let oidc = request.has_role(Role::ClusterAdmin).then(|| request.get(&endpoints::OIDC, &[], &[]));
-    Ok(json!({ "names": names, "tokens": tokens, "keys": keys, "oidc": oidc.transpose()? }))
 }
 
 pub(super) fn audit(request: &Request<'_>) -> Result<Value, ApiError> {

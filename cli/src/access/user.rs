@@ -1,0 +1,196 @@
+//! `user`: invites and removes people, and changes their roles.
+
+use anyhow::Result;
+use api::controller::{self as endpoints, Assignment, CURRENT, NewUser, RoleChange, User, UserDetail, UserRole};
+use clap::{Args, Subcommand};
+use types::Fault;
+use types::access::Role;
+
+use crate::access::holdings;
+use crate::support::context::Context;
+use crate::support::input::Consent;
+use crate::support::term::{self, Format};
+
+#[derive(Debug, Args)]
+pub(crate) struct Users {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+}
+
+#[derive(Debug, Args)]
+struct Scopes {
+    /// An app, project:NAME or project:NAME/ENVIRONMENT; repeat for several; default: all apps
+    #[arg(long = "for", value_name = "SCOPE")]
+    apps: Vec<String>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List users with their roles
+    List,
+    /// Show a user's roles, credentials, and the secrets that they have read
+    Show {
+        /// User name; default: yours
+        name: Option<String>,
+    },
+    /// Print a link with which a person joins, or replaces a lost passkey
+    Invite {
+        /// User name, usually an e-mail address
+        name: String,
+        /// Role: app-read, app-preview, app-deploy, app-admin or cluster-admin; default with --for: app-deploy
+        #[arg(long)]
+        role: Option<Role>,
+        #[command(flatten)]
+        scopes: Scopes,
+    },
+    /// Give a user a role, in place of any other for the same scope
+    Grant {
+        /// User name
+        name: String,
+        /// Role: app-read, app-preview, app-deploy, app-admin or cluster-admin
+        #[arg(long)]
+        role: Role,
+        #[command(flatten)]
+        scopes: Scopes,
+    },
+    /// Take a role away from a user
+    Revoke {
+        /// User name
+        name: String,
+        #[command(flatten)]
+        scopes: Scopes,
+    },
+    /// Give existing tokens and keys to a user, so that they end with the user
+    Assign {
+        /// User name
+        name: String,
+        /// A token by name or id, with the tokens and keys that descend from it; may be repeated
+        #[arg(long = "token", value_name = "TOKEN", required_unless_present = "keys")]
+        tokens: Vec<String>,
+        /// An SSH key by fingerprint; may be repeated
+        #[arg(long = "key", value_name = "FINGERPRINT")]
+        keys: Vec<String>,
+    },
+    /// Remove a user with all their tokens, keys and sessions, and list what outlasts them
+    Remove {
+        /// User name
+        name: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
+}
+
+pub(crate) fn user(context: &Context, args: Users) -> Result<()> {
+    match args.verb.unwrap_or(Verb::List) {
+        Verb::List => list(context),
+        Verb::Show { name } => {
+            let detail = context.controller()?.call(&endpoints::USER, &[name.as_deref().unwrap_or(CURRENT)], &())?;
+            show(context, &detail)
+        }
+        Verb::Invite { name, role, scopes } => {
+            let apps = context.scope(scopes.apps);
+            let role = role.or((!apps.is_empty()).then_some(Role::AppDeploy));
+            invite(context, NewUser { name, role, apps, address: None })
+        }
+        Verb::Grant { name, role, scopes } => set_role(context, &name, Some(role), scopes),
+        Verb::Revoke { name, scopes } => set_role(context, &name, None, scopes),
+        Verb::Assign { name, tokens, keys } => {
+            let assigned =
+                context.controller()?.call(&endpoints::USER_ASSIGN, &[&name], &Assignment { tokens, keys })?;
+            if context.format == Format::Json {
+                return term::json(&assigned);
+            }
+            holdings::credentials(&format!("Assigned to {name}"), &assigned);
+            Ok(())
+        }
+        Verb::Remove { name, consent } => {
+            if name == CURRENT {
+                return Err(Fault::Validation.error("give the user's name").into());
+            }
+            consent.confirm(&format!("removing user {name} with all their tokens and keys"), &name)?;
+            let detail = context.controller()?.call(&endpoints::USER_DELETE, &[&name], &())?;
+            if context.format == Format::Json {
+                return term::json(&detail);
+            }
+            term::out(&format!("Removed user {}", detail.user.name));
+            holdings::credentials("Ended", &detail.holdings);
+            holdings::remains(&detail.holdings);
+            Ok(())
+        }
+    }
+}
+
+fn roles(user: &User) -> String {
+    let one = |role: &UserRole| {
+        let scope =
+            role.scope.as_deref().unwrap_or(if role.role == Role::ClusterAdmin { "everything" } else { "all apps" });
+        let rule = role.rule.as_ref().map(|rule| format!(" (as {rule})")).unwrap_or_default();
+        format!("{} for {scope}{rule}", role.role)
+    };
+    if user.roles.is_empty() { "no role".to_owned() } else { Vec::from_iter(user.roles.iter().map(one)).join(", ") }
+}
+
+fn list(context: &Context) -> Result<()> {
+    let users = context.controller()?.call(&endpoints::USERS, &[], &())?;
+    if context.format == Format::Json {
+        return term::json(&users);
+    }
+    if users.is_empty() {
+        term::note("no users yet; `slipway user invite NAME --role ROLE` invites one");
+    }
+    let row = |user: &User| {
+        vec![user.name.clone(), user.state.clone(), term::age_of(user.signed_in_at.as_deref()), roles(user)]
+    };
+    term::table(&["NAME", "STATE", "SIGNED IN", "ROLES"], &Vec::from_iter(users.iter().map(row)));
+    Ok(())
+}
+
+fn show(context: &Context, detail: &UserDetail) -> Result<()> {
+    if context.format == Format::Json {
+        return term::json(detail);
+    }
+    let user = &detail.user;
+    let line = |name: &str, text: &str| term::out(&format!("{name:<10}{}", term::field(text)));
+    line("User", &format!("{}, {}", user.name, user.state));
+    line("Roles", &roles(user));
+    user.provider.iter().for_each(|issuer| line("Provider", issuer));
+    user.lapses_at.iter().for_each(|end| line("Lapses", &format!("{end}, unless they sign in there again")));
+    user.passkeys
+        .iter()
+        .for_each(|passkey| line("Passkey", &format!("{}, created {}", passkey.client, passkey.created_at)));
+    holdings::credentials("Credentials", &detail.holdings);
+    holdings::remains(&detail.holdings);
+    Ok(())
+}
+
+fn invite(context: &Context, new: NewUser) -> Result<()> {
+    let address = match context.elsewhere()? {
+        Some(cluster) => cluster.address,
+        None => context.local_host()?.open_api(context)?.0.to_string(),
+    };
+    let invitation =
+        context.controller()?.call(&endpoints::USER_INVITE, &[], &NewUser { address: Some(address), ..new })?;
+    if context.format == Format::Json {
+        return term::json(&invitation);
+    }
+    let user = &invitation.user;
+    term::note(&format!("Invited {}: {}", user.name, roles(user)));
+    term::out(&invitation.url.0);
+    term::note(&format!("send them this link, which works once until {}", invitation.expires_at));
+    term::note("they open it in a browser, or give it to `slipway login`, which also sets up the CLI and git");
+    if user.roles.is_empty() {
+        term::note(&format!("next: slipway user grant {} --role app-deploy --for APP", user.name));
+    }
+    invitation.warning.iter().for_each(|warning| term::note(warning));
+    Ok(())
+}
+
+fn set_role(context: &Context, name: &str, role: Option<Role>, scopes: Scopes) -> Result<()> {
+    let change = RoleChange { role, apps: context.scope(scopes.apps) };
+    let user = context.controller()?.call(&endpoints::USER_ROLE_SET, &[name], &change)?;
+    if context.format == Format::Json {
+        return term::json(&user);
+    }
+    term::out(&term::field(&format!("{} has {}", user.name, roles(&user))));
+    Ok(())
+}
