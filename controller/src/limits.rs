@@ -345,3 +345,6 @@ pub(crate) const CEREMONY_LASTS_MS: u64 = 10 * 60_000;
 /// The default and the highest number of days after which access from an OpenID provider lapses.
 pub(crate) const LAPSE_DAYS: u32 = 14;
 pub(crate) const LAPSE_DAYS_MAX: u32 = 365;
+
+/// The time within which equal reads of secrets by one caller have one entry in the audit log.
+pub(crate) const READS_EVERY: Duration = Duration::from_mins(10);

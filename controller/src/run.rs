@@ -82,6 +82,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
         garbage_every: options.garbage_every,
         used: Mutex::default(),
         refused_at: Mutex::default(),
+        reads: Mutex::default(),
         sign_ins: Mutex::default(),
         oidc_provider: Mutex::default(),
         oidc_requests: 0.into(),

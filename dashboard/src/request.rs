@@ -25,6 +25,9 @@ const SLOW_DATA_REUSE: Duration = Duration::from_secs(10);
 /// The wait for the first response to a request. Without a quorum none comes, and the router would give up first.
 pub(crate) const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// The query by which the API leaves out secrets, whose read the audit log would record.
+pub(crate) const NO_VALUES: Query<'static> = &[("values", "no")];
+
 pub(crate) struct Request<'a> {
     pub(crate) call: &'a Call,
     /// The values of the path's parameters.

@@ -156,10 +156,12 @@ pub(crate) fn audit(context: &Context, args: &Audit) -> Result<()> {
         .into_iter()
         .map(|entry| {
             let app = entry.app_name.map(|name| name.to_string()).or(entry.app.map(|id| id.to_string()));
-            let result = entry.refused.map_or_else(|| entry.changed.join(", "), |why| format!("refused: {why}"));
-            vec![entry.at, entry.by, app.unwrap_or_else(|| "-".to_owned()), entry.request, result]
+            let action = entry.refused.map_or_else(|| entry.action.clone(), |why| format!("{}: {why}", entry.action));
+            // An earlier version has no words.
+            let action = if action.is_empty() { entry.changed.join(", ") } else { action };
+            vec![entry.at, entry.by, app.unwrap_or_else(|| "-".to_owned()), action, entry.request]
         })
         .collect();
-    term::table(&["WHEN", "WHO", "APP", "REQUEST", "CHANGED"], &rows);
+    term::table(&["WHEN", "WHO", "APP", "WHAT", "REQUEST"], &rows);
     Ok(())
 }

@@ -194,7 +194,7 @@ pub(crate) fn show(context: &Context) -> Result<()> {
     let front = context.front()?;
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    let release = context.release(&controller, &app)?;
+    let release = context.release_at(&controller, &app, &[("values", "no")])?;
     let routes = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?;
     let jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &())?;
     let urls: Vec<String> = routes.iter().map(|route| route_url(&front, route)).collect();

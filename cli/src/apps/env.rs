@@ -100,7 +100,7 @@ pub(crate) fn env(context: &Context, args: Env) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let scope = args.scope;
-    let seen = || match context.release(&controller, &app)? {
+    let seen = || match context.release_at(&controller, &app, &[("purpose", "show")])? {
         Some(release) => scope.seen(&release),
         None => Ok(Map::new()),
     };

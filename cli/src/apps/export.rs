@@ -75,7 +75,7 @@ pub(crate) fn refuse_terminal(file: Option<&Path>) -> Result<()> {
 /// Collect the app's current state.
 fn contents(context: &Context, controller: &Client, app: App) -> Result<Contents> {
     let id = [app.id.as_str()];
-    let release = context.release(controller, &app)?;
+    let release = context.release_at(controller, &app, &[("purpose", "export")])?;
     let mut artifacts = Vec::new();
     let mut processes = std::collections::BTreeMap::new();
     if let Some(release) = &release {

@@ -214,7 +214,7 @@ impl Context {
         self.release_at(controller, app, &[("coming", "true")])
     }
 
-    fn release_at(&self, controller: &Client, app: &App, query: &[(&str, &str)]) -> Result<Option<Release>> {
+    pub(crate) fn release_at(&self, controller: &Client, app: &App, query: &[(&str, &str)]) -> Result<Option<Release>> {
         match controller.call_query(&endpoints::APP_RELEASE, &[app.id.as_str()], query, &()) {
             Ok(release) => Ok(Some(release)),
             Err(error) if error.is_not_found() => Ok(None),

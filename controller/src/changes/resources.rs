@@ -13,19 +13,22 @@ use types::provider::{Provider, Resource};
 use crate::changes::previews;
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
-use crate::records::{permissions, resources, secrets};
+use crate::records::{audit, permissions, resources, secrets};
 
 /// A resource as somebody may see it, if they may.
-pub(crate) fn seen_by(
-    controller: &Controller,
-    by: &Principal,
-    resource: Resource,
-) -> Result<Option<Resource>, ApiError> {
-    let has = |role| permissions::may_shared(controller, &by.grant, role, &resource.apps);
+pub(crate) fn seen_by(controller: &Controller, call: &Call, resource: Resource) -> Result<Option<Resource>, ApiError> {
+    let has = |role| permissions::may_shared(controller, &call.by().grant, role, &resource.apps);
     Ok(match (has(Role::AppDeploy)?, has(Role::AppRead)?) {
-        (true, _) => Some(secrets::open_resource(controller, resource)?),
-        (false, true) => Some(resources::without_secrets(&resource)),
-        (false, false) => None,
+        (true, _) if call.query("values") != Some("no") => {
+            resource
+                .apps
+                .iter()
+                .take(1)
+                .for_each(|app| audit::read(controller, call, app, "the credentials of a resource"));
+            Some(secrets::open_resource(controller, resource)?)
+        }
+        (_, true) => Some(resources::without_secrets(&resource)),
+        (_, false) => None,
     })
 }
 

@@ -48,7 +48,12 @@ fn find(controller: &Controller, call: &Call) -> Result<(App, ConnectionRecord),
 fn show(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
     let (app, record) = find(controller, call)?;
     let is_admin = call.by().grant.allows(Role::AppAdmin, &app);
-    let opened = is_admin.then(|| connections::opened(controller, record.clone())).transpose()?;
+    if is_admin && call.query("values") != Some("no") {
+        audit::read(controller, call, &app.id, "the webhook secret");
+    }
+    let opened = (is_admin && call.query("values") != Some("no"))
+        .then(|| connections::opened(controller, record.clone()))
+        .transpose()?;
     let state = connections::state(&controller.store, &record)?;
     let host = format!("{}.{}", receiver::HOST, controller.domain()?);
     let route = routes::receiver::for_webhooks(&controller.store, &host)?;

@@ -90,7 +90,7 @@ fn seen(
     rows: Vec<store_client::table::Row<Resource>>,
 ) -> Result<Vec<Resource>, ApiError> {
     let wanted = rows.into_iter().map(|row| row.value).filter(|one| !one.unwanted);
-    let seen = wanted.map(|resource| changes::resources::seen_by(controller, call.by(), resource));
+    let seen = wanted.map(|resource| changes::resources::seen_by(controller, call, resource));
     Ok(seen.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
 }
 
@@ -110,8 +110,7 @@ pub(crate) fn made_by(controller: &Controller, call: &Call) -> Result<Vec<Resour
 
 pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
     let (_, row) = changes::resources::find(controller, call)?;
-    changes::resources::seen_by(controller, call.by(), row.value)?
-        .ok_or_else(|| changes::resources::missing(call.param(1)))
+    changes::resources::seen_by(controller, call, row.value)?.ok_or_else(|| changes::resources::missing(call.param(1)))
 }
 
 /// The apps that are named, for those who may give them resources and take them away.

@@ -120,7 +120,11 @@ fn trim_busiest(store: &StoreClient, most: usize) -> Result<(), ApiError> {
     let family = |app: App| (app.id.clone(), app.preview.map_or(app.id, |preview| preview.parent));
     let families: BTreeMap<AppId, AppId> = APPS.select(store, |row| Some(family(row.value)))?.into_iter().into_map();
     let owner = |entry: AuditEntry| match entry.app {
-        Some(app) => families.get(&app).map_or(AuditOwner::Nobody, |app| AuditOwner::App(app.clone())),
+        Some(app) => [&app]
+            .into_iter()
+            .chain(&entry.other_apps)
+            .find_map(|app| families.get(app))
+            .map_or(AuditOwner::Nobody, |app| AuditOwner::App(app.clone())),
         None if entry.changed.iter().any(|object| object.starts_with("artifact ")) => AuditOwner::Nobody,
         None => AuditOwner::Cluster,
     };

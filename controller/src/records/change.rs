@@ -3,7 +3,9 @@
 //! Every change takes its event numbers from one counter, so changes are totally ordered and an event stream can neither lose nor
 //! invent one. A change that loses a conflict is rebuilt from the current state.
 
+pub(crate) mod entry;
 mod line;
+pub(crate) mod wording;
 
 use std::sync::Arc;
 
@@ -16,6 +18,7 @@ use types::access::Principal;
 use types::app::Event;
 use types::{ApiError, AppId, Code};
 
+use self::entry::Remarks;
 use self::line::Line;
 use crate::limits::COMMIT_TRIES_MAX;
 use crate::records::events::large;
@@ -100,6 +103,7 @@ pub(crate) struct Change {
     pub(crate) txn: Txn,
     events: Vec<Event>,
     entry: Option<AuditEntry>,
+    remarks: Remarks,
     indexes: Option<Indexes>,
 }
 
@@ -109,8 +113,20 @@ impl Change {
     }
 
     /// One that changes nothing and is written down all the same.
-    pub(crate) fn noting(entry: AuditEntry) -> Change {
-        Change { entry: Some(entry), ..Change::default() }
+    pub(crate) fn noting(remarks: Remarks) -> Change {
+        Change { remarks: Remarks { is_needed: true, ..remarks }, ..Change::default() }
+    }
+
+    /// Give the audit entry these words in place of the endpoint's phrase. They may have [`wording::APP`].
+    pub(crate) fn described(mut self, action: String) -> Change {
+        self.remarks.action = Some(os::text::printable(&action, 400));
+        self
+    }
+
+    /// File the audit entry under these apps, for an object whose events belong to none.
+    pub(crate) fn filed_under(mut self, apps: impl IntoIterator<Item = AppId>) -> Change {
+        self.remarks.apps.extend(apps);
+        self
     }
 
     /// One that records a new state of the indexes.
@@ -139,24 +155,15 @@ impl Change {
     }
 
     /// Record the initiator in the events and the audit log.
-    fn signed(mut self, by: By<'_>) -> Change {
-        let (name, request) = match by {
-            By::Call(call) => (&call.by().name, request(call)),
-            By::Caller(caller) => (&caller.principal.name, caller.request.clone()),
-            By::Platform => return self,
+    fn signed(mut self, store: &StoreClient, by: By<'_>) -> Result<Change, ApiError> {
+        let caller = match by {
+            By::Call(call) => (call.by(), request(call)),
+            By::Caller(caller) => (&caller.principal, caller.request.clone()),
+            By::Platform => return Ok(self),
         };
-        self.events.iter_mut().for_each(|event| event.by.clone_from(name));
-        self.entry = Some(AuditEntry {
-            id: 0,
-            at: now_text(),
-            by: name.clone(),
-            request,
-            app: self.events.iter().find_map(|event| event.app.clone()),
-            app_name: None,
-            changed: self.events.iter().map(|event| format!("{} {}", event.object_type, event.object_id)).collect(),
-            refused: None,
-        });
-        self
+        self.events.iter_mut().for_each(|event| event.by.clone_from(&caller.0.name));
+        let (entry, txn) = entry::build(store, caller, (&self.events, self.remarks), self.txn)?;
+        Ok(Change { txn, entry: Some(entry), remarks: Remarks::default(), ..self })
     }
 }
 
@@ -231,10 +238,14 @@ impl Writer {
         for _ in 0..COMMIT_TRIES_MAX {
             let counter = SETTINGS.get(&self.store, &[COUNTER])?;
             let (change, given) = build()?;
-            if change.txn.is_empty() && change.events.is_empty() && change.entry.is_none() && change.indexes.is_none() {
+            if change.txn.is_empty()
+                && change.events.is_empty()
+                && !change.remarks.is_needed
+                && change.indexes.is_none()
+            {
                 return Ok((given, counter.map_or(0, |row| row.revision)));
             }
-            let change = change.signed(by);
+            let change = change.signed(&self.store, by)?;
             let mut last = counter.as_ref().map_or(Counter::default(), |row| Counter::read(&row.value));
             if last.entries.is_none() {
                 // A version without an audit log has written here: those of others are still there.

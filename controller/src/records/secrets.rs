@@ -233,7 +233,12 @@ pub(crate) fn check(controller: &Controller, release: &Release) -> Result<(), Ap
 /// A release for whoever calls.
 pub(crate) fn shown(controller: &Controller, call: &Call, app: &App, release: Release) -> Result<Release, ApiError> {
     match visibility(call, app) {
-        Visibility::Values => open(controller, release),
+        Visibility::Values => {
+            if !release.env.is_empty() || release.processes.values().any(|spec| !spec.env.is_empty()) {
+                super::audit::read(controller, call, &app.id, "all variables");
+            }
+            open(controller, release)
+        }
         Visibility::Names => Ok(without_secrets(&release)),
     }
 }

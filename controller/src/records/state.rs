@@ -40,6 +40,8 @@ pub(crate) struct Controller {
     pub(crate) shutdown: Shutdown,
     /// When it was last noted that a key or token is in use.
     pub(crate) used: Mutex<BTreeMap<KeyId, Instant>>,
+    /// The recent reads of secrets that are in the audit log, with their times.
+    pub(crate) reads: Mutex<BTreeMap<String, Instant>>,
     /// When a refusal was last kept.
     pub(crate) refused_at: Mutex<Option<Instant>>,
     /// The sign-ins and links by minute and user.
@@ -66,6 +68,7 @@ impl Controller {
             shutdown: term.end().clone(),
             used: Mutex::default(),
             refused_at: Mutex::default(),
+            reads: Mutex::default(),
             sign_ins: Mutex::default(),
             oidc_provider: Mutex::default(),
             oidc_requests: 0.into(),

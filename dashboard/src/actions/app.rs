@@ -94,7 +94,11 @@ pub(super) fn roll_back(request: &Request<'_>, form: &Form) -> Result<Outcome, A
     let new = NewDeployment { id, deployment: os::entropy::uuid(), how: HowToDeploy::default() };
     request.api.call(&endpoints::DEPLOY, &[app], &new)?;
     // Only the message depends on it.
-    let hold = request.api.call(&endpoints::CONNECTION, &[app], &()).ok().and_then(|connection| connection.hold);
+    let hold = request
+        .api
+        .call_query(&endpoints::CONNECTION, &[app], crate::request::NO_VALUES, &())
+        .ok()
+        .and_then(|connection| connection.hold);
     let note = hold.map(|_| ". Automatic deployments from the repository are held").unwrap_or_default();
     Ok(Outcome::Go(format!("Deploying {name}{note}"), format!("/apps/{app}/deployments")))
 }

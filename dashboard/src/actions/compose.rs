@@ -124,7 +124,8 @@ pub(super) fn up(request: &Request<'_>, form: &Form, progress: &mut Progress<'_,
     let name = project.name.as_str();
     // A first attempt may have left apps without code, as for a secret that was still to be set.
     let known = optional(request.api.call(&endpoints::COMPOSE, &[name], &()))?.unwrap_or_default();
-    let is_connected = optional(request.api.call(&endpoints::CONNECTION, &[name], &()))?.is_some();
+    let is_connected =
+        optional(request.api.call_query(&endpoints::CONNECTION, &[name], crate::request::NO_VALUES, &()))?.is_some();
     if is_connected || known.iter().any(|service| service.state != "not deployed") {
         let error = ApiError::new(Code::Conflict, format!("the project {name} exists already"));
         return Err(error.hint("choose another name, or update it with `slipway compose up`"));

@@ -33,7 +33,7 @@ pub(super) fn change(form: &Form) -> Result<ConnectionChange, ApiError> {
 pub(super) fn connect(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
     request.of_app(&endpoints::APP)?;
     let app = [request.param(0)];
-    let old = optional(request.api.call(&endpoints::CONNECTION, &app, &()))?;
+    let old = optional(request.api.call_query(&endpoints::CONNECTION, &app, crate::request::NO_VALUES, &()))?;
     let (had_token, mut change) = (old.as_ref().is_some_and(|old| old.has_token), change(form)?);
     // A URL gives a project's file the user's permissions.
     change.url.take_if(|url| old.is_some_and(|old| old.settings.url == url.0));

@@ -22,7 +22,8 @@ pub(crate) struct Database {
 
 impl Database {
     fn all(request: &Request<'_>, providers: &[Provider]) -> Result<Vec<Database>, ApiError> {
-        let resources = request.api.call(&endpoints::RESOURCES, &[request.param(0)], &())?;
+        let resources =
+            request.api.call_query(&endpoints::RESOURCES, &[request.param(0)], crate::request::NO_VALUES, &())?;
         let with_provider = |resource: Resource| {
             let provider = providers.iter().find(|provider| provider.id == resource.provider)?.clone();
             Some(Database { resource, provider })

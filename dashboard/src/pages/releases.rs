@@ -59,8 +59,8 @@ fn log(request: &Request<'_>) -> Result<Value, ApiError> {
 
 /// The connection without its secret, and its open pull requests with the newest first.
 pub(super) fn repository(request: &Request<'_>) -> Result<Value, ApiError> {
-    let mut connection = optional(request.api.call(&endpoints::CONNECTION, &[request.param(0)], &()))?;
-    connection.iter_mut().for_each(|connection| connection.webhook_secret = None);
+    let connection =
+        optional(request.api.call_query(&endpoints::CONNECTION, &[request.param(0)], crate::request::NO_VALUES, &()))?;
     let heads = connection.iter().flat_map(|connection| connection.state.pull_requests.iter().rev());
     let open = Vec::from_iter(heads.filter(|(_, head)| head.status != endpoints::HeadStatus::Closed));
     Ok(json!({ "pull_requests": open, "connection": connection }))

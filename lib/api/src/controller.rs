@@ -218,8 +218,9 @@ endpoints! {
     ENCRYPTION_CHANGE: post "/network/encryption", Needs::Cluster, crate::encryption::EncryptionChange => types::encryption::EncryptionStatus;
 
     /// Get an app's current release, or 404 if it has none. With the query `coming`, get the release that will be
-    /// current after all pending deployments, on which a further change must be based.
-    APP_RELEASE: get "/apps/:app/release" ["coming"], Needs::App(Role::AppRead), () => Release;
+    /// current after all pending deployments, on which a further change must be based. `values=no` hides the values of
+    /// variables. A read of them is in the audit log: each time with `purpose`, which is `show` or `export`, and otherwise once in ten minutes.
+    APP_RELEASE: get "/apps/:app/release" ["coming" "values" "purpose"], Needs::App(Role::AppRead), () => Release;
     /// Set an app's current release without a deployment. For apps with no running jobs.
     APP_RELEASE_SET: put "/apps/:app/release", Needs::App(Role::AppDeploy), ReleaseChoice => Release;
     /// List an app's releases, without the values of config variables.
@@ -416,7 +417,8 @@ endpoints! {
     /// List all resources.
     ALL_RESOURCES: get "/resources", Needs::Some(Role::AppRead), () => Vec<Resource>;
     /// List an app's resources.
-    RESOURCES: get "/apps/:app/resources", Needs::App(Role::AppRead), () => Vec<Resource>;
+    /// The query `values=no` hides their credentials.
+    RESOURCES: get "/apps/:app/resources" ["values"], Needs::App(Role::AppRead), () => Vec<Resource>;
     /// List a provider's resources.
     PROVIDER_RESOURCES: get "/providers/:provider/resources", Needs::Some(Role::AppRead), () => Vec<Resource>;
     /// Provision a resource. The caller adds the returned `env` to a release.
@@ -434,8 +436,8 @@ endpoints! {
     /// Change a datastore's settings, or start an operation on it.
     DATASTORE_CHANGE: post "/providers/:provider/resources/:resource/datastore", Needs::Some(Role::AppAdmin), DatastoreChange => DatastoreStatus;
     /// Run a tool in a member of a datastore. All tools except `summary`, `metrics` and `backups` require the role
-    /// `app-admin`.
-    DATASTORE_TOOL: post "/providers/:provider/resources/:resource/datastore/tool", Needs::Some(Role::AppRead), Tool => Rows;
+    /// `app-admin`. The query `before_load` announces that a dump is loaded after this backup.
+    DATASTORE_TOOL: post "/providers/:provider/resources/:resource/datastore/tool" ["before_load"], Needs::Some(Role::AppRead), Tool => Rows;
     /// List the additional logins of a PostgreSQL datastore, with their URLs.
     DATASTORE_LOGINS: get "/providers/:provider/resources/:resource/datastore/logins", Needs::Some(Role::AppAdmin), () => Vec<DatastoreLogin>;
     /// Open a tunnel to the database port of a datastore's primary. Requires `Upgrade: slipway-bytes/0`.
@@ -681,7 +683,8 @@ endpoints! {
     /// Deploy the artifacts of another app's release, with this app's config. Nothing is built.
     PROMOTE: post "/apps/:app/promotion", Needs::App(Role::AppDeploy), NewPromotion => Release;
     /// Get the app's connection to a git repository.
-    CONNECTION: get "/apps/:app/connection", Needs::App(Role::AppRead), () => Connection;
+    /// The query `values=no` hides the webhook secret.
+    CONNECTION: get "/apps/:app/connection" ["values"], Needs::App(Role::AppRead), () => Connection;
     /// Connect the app to a git repository, or change the connection.
     CONNECTION_SET: put "/apps/:app/connection", Needs::App(Role::AppAdmin), ConnectionChange => Connection;
     /// Disconnect the app. The previews of pull requests end.

@@ -85,7 +85,7 @@ impl Chosen<'_> {
     pub(super) fn back_up_for_undo(&self) -> Result<Rows> {
         let _farewell = terminal::on_interrupt(Box::new(|| "nothing was restored; the backup continues".to_owned()));
         term::step("Creating a backup, so that this can be undone");
-        self.tool(Tool::Backup)
+        self.tool_with(Tool::Backup, &[("before_load", "1")])
     }
 
     /// Refuse a restore early: its backup, which a lesser role may take, would become the latest.

@@ -149,19 +149,27 @@ pub(super) fn revoke(controller: &Controller, call: &Call, holdings: &Holdings) 
     for session in &holdings.sessions {
         let id = session.id.as_str();
         commit(&|| {
-            Ok(Some(Change::new().with(|txn| txn.delete(&SESSIONS.key(&[id]))).tell(
-                None,
-                "session_deletion",
-                id,
-                json(session),
-            )))
+            Ok(Some(
+                Change::new()
+                    .with(|txn| txn.delete(&SESSIONS.key(&[id])))
+                    .tell(None, "session_deletion", id, json(session))
+                    .described(format!("signed out a browser of {}", session.name)),
+            ))
         })?;
     }
     for key in &holdings.keys {
-        commit(&|| Ok(SSH_KEYS.get(store, &[key.id.as_str()])?.map(|row| remove_key(Change::new(), &row.value))))?;
+        commit(&|| {
+            Ok(SSH_KEYS.get(store, &[key.id.as_str()])?.map(|row| {
+                remove_key(Change::new(), &row.value).described(format!("removed the SSH key {}", key.fingerprint))
+            }))
+        })?;
     }
     for token in holdings.tokens.iter().rev() {
-        commit(&|| Ok(TOKENS.get(store, &[token.id.as_str()])?.map(|row| remove_token(Change::new(), &row.value))))?;
+        commit(&|| {
+            Ok(TOKENS.get(store, &[token.id.as_str()])?.map(|row| {
+                remove_token(Change::new(), &row.value).described(format!("revoked the token {}", token.name))
+            }))
+        })?;
     }
     Ok(())
 }

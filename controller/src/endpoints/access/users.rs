@@ -163,7 +163,14 @@ fn set_role(controller: &Controller, call: &Call, change: &RoleChange) -> Result
     let (user, _) = controller.writer.commit(call, || {
         let old = active(named(store, call)?)?;
         let user = with_role(store, call.by(), old.clone(), change)?;
-        Ok((users::put(Change::new(), Some(&old), &user), user))
+        let scopes = if change.apps.is_empty() { "all apps".to_owned() } else { change.apps.join(", ") };
+        let action = match change.role {
+            Some(role) => format!("gave {} the role {role} for {scopes}", user.name),
+            None => format!("took the role for {scopes} from {}", user.name),
+        };
+        let apps =
+            change.apps.iter().filter_map(|name| scopes::find(store, call.by(), name).ok()).flat_map(|(_, apps)| apps);
+        Ok((users::put(Change::new(), Some(&old), &user).described(action).filed_under(apps.map(|app| app.id)), user))
     })?;
     shown(store, call.by(), &user)
 }
@@ -192,7 +199,8 @@ fn invite(controller: &Controller, call: &Call, new: &NewUser) -> Result<UserInv
         }
         let inviter = by.origin.ownership.user_id.clone();
         user.invitation = Some(InvitationRecord { proof: digest(&secret), expires_ms, inviter });
-        Ok((users::put(Change::new(), old.as_ref(), &user), user))
+        let role = new.role.map(|role| format!(" with the role {role}")).unwrap_or_default();
+        Ok((users::put(Change::new(), old.as_ref(), &user).described(format!("invited {}{role}", user.name)), user))
     })?;
     let pin = controller.setting(PIN_SETTING)?;
     let closed =

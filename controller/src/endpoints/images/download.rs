@@ -25,6 +25,7 @@ pub(crate) fn layer(controller: &Controller, call: &Call, exchange: &mut Exchang
     }
     let blobs = BlobClient::service(&controller.run_dir);
     let blob = blobs.stat(&digest)?.ok_or_else(missing)?;
+    crate::records::audit::read(controller, call, &app.id, "the built code");
     let mut content = blobs.get(&digest)?;
     exchange
         .copy("application/octet-stream", blob.size, &mut content)

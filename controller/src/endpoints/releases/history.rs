@@ -86,7 +86,10 @@ pub(crate) fn changes(controller: &Controller, call: &Call) -> Result<Changes, A
     };
     let old = old.map(|old| secrets::open(controller, old)).transpose()?;
     let values = match call.flag("values") && visibility(call, &app) == Visibility::Values {
-        true => Values::Shown,
+        true => {
+            audit::read(controller, call, &app.id, "the changed variables");
+            Values::Shown
+        }
         false => Values::Hidden,
     };
     Ok(between(old.as_ref(), &secrets::open(controller, new)?, values))

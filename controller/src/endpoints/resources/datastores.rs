@@ -16,6 +16,7 @@ use crate::changes::deployments::DeployRequest;
 use crate::changes::{self, resources};
 use crate::endpoints::jobs::logs;
 use crate::operations::datastore_restore;
+use crate::records::change::wording::APP;
 use crate::records::change::{Change, json, now_text};
 use crate::records::cluster::hosts;
 use crate::records::resources::datastores::{self, BACKUP_URL, running, view, want};
@@ -116,10 +117,33 @@ pub(crate) fn change(
                 view.members.get(seat).is_some_and(|one| one.report.status != Status::Broken || one.report.full)
             }),
         }
-        Ok((want(change, &wanted).tell(Some(&wanted.app), "datastore", id, json(&wanted)), ()))
+        Ok((want(change, &wanted).tell(Some(&wanted.app), "datastore", id, json(&wanted)).described(words(asked)), ()))
     })?;
     slots::tend(controller, id, &[].into())?;
     status(controller, call)
+}
+
+/// A change in the words of the audit log.
+fn words(asked: &DatastoreChange) -> String {
+    let database = format!("the database of {APP}");
+    match asked {
+        DatastoreChange::Set(settings) => {
+            // The address of a bucket has its credentials.
+            let one = |(name, value): (&String, &String)| {
+                if name == "backup_url" { name.clone() } else { format!("{name}={value}") }
+            };
+            format!("set {} for {database}", Vec::from_iter(settings.iter().map(one)).join(" "))
+        }
+        DatastoreChange::Switchover(_) => format!("switched the primary of {database}"),
+        DatastoreChange::Abandon => format!("abandoned the lost members of {database}"),
+        DatastoreChange::Restore(at) => format!("restored {database} to {at}"),
+        DatastoreChange::Restart => format!("restarted {database}"),
+        DatastoreChange::Update(_) => format!("updated the programs of {database}"),
+        DatastoreChange::Install(major) => format!("installed version {major} for {database}"),
+        DatastoreChange::Upgrade => format!("upgraded {database}"),
+        DatastoreChange::AddLogin { name, .. } => format!("added the login {name} to {database}"),
+        DatastoreChange::RemoveLogin(name) => format!("removed the login {name} from {database}"),
+    }
 }
 
 /// Replace the setting `plan` with its number of members, and with its memory if that is more than the datastore has.
@@ -302,7 +326,13 @@ pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<R
         permissions::need_cluster_admin(call.by(), "the key of the backups")?;
     }
     if role != Role::AppRead || tool == Tool::Key {
-        audit::note(controller, call, Some(&view.wanted.app), format!("tool {}", json(&tool)));
+        let action = match tool {
+            Tool::Backup if call.flag("before_load") => format!("began to load a dump into the database of {APP}"),
+            Tool::Backup => format!("backed up the database of {APP}"),
+            Tool::Key => format!("read the key of the backups of the database of {APP}"),
+            _ => format!("ran the tool {} on the database of {APP}", json(&tool)),
+        };
+        audit::note_as(controller, call, Some(&view.wanted.app), format!("tool {}", json(&tool)), Some(action));
     }
     run(controller, &view, runner(&view, tool)?, tool, Map::new())?
         .map_err(|why| Fault::DatastoreFailed.error(format!("{}: {why}", view.wanted.name)))

@@ -13,6 +13,7 @@ use types::{ApiError, AppId, Code, ResourceId};
 use crate::changes::deployments::queue;
 use crate::changes::{self, datastores};
 use crate::limits::{OPERATION_CONFIG_BYTES_MAX, OPERATIONS_RETAINED_MAX, OPERATIONS_RUNNING_MAX};
+use crate::records::change::wording::APP;
 use crate::records::change::{Caller, Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::lookup::{deployment_under_way, find_app_by_id};
@@ -83,7 +84,14 @@ pub(crate) fn start(
             attempts: 0,
             preserves_data: new.action == ResourceAction::Remove && !call.flag("purge"),
         };
-        Ok((operation::enter(trim(&app, &earlier)?, record, operation.phase), operation))
+        let verb = match new.action {
+            ResourceAction::Add => "added",
+            ResourceAction::Rotate => "rotated the credentials of",
+            ResourceAction::Remove if call.flag("purge") => "purged",
+            ResourceAction::Remove => "removed",
+        };
+        let action = format!("{verb} a {} resource of {APP}", provider.name);
+        Ok((operation::enter(trim(&app, &earlier)?, record, operation.phase).described(action), operation))
     })?;
     Ok(operation)
 }

@@ -22,6 +22,7 @@ use crate::changes::shared_volumes;
 use crate::changes::volume_moves::{self, check_not_moving};
 use crate::limits::{COPY_QUIET_MAX, SNAPSHOTS_MAX, STORAGE_WAIT, VOLUMES_MAX};
 use crate::records::audit;
+use crate::records::change::wording::APP;
 use crate::records::cluster::hosts;
 use crate::records::state::Controller;
 
@@ -135,7 +136,8 @@ pub(crate) fn create(
     let client = hosts::client(controller, &host).timeout(Some(COPY_QUIET_MAX));
     let lines = client.lines(&host_api::VOLUME_CREATE, &[volume.as_str()], &[], &body);
     let last = pass_on(&host, lines.map_err(|error| hosts::told(&host, error))?, out)?;
-    audit::note(controller, call, Some(&app.id), format!("volume {name}"));
+    let action = new.replace.then(|| format!("restored the volume {name} of {APP} from {:.100}", new.from));
+    audit::note_as(controller, call, Some(&app.id), format!("volume {name}"), action);
     out.send(&last)
 }
 

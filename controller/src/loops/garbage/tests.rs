@@ -58,6 +58,7 @@ impl Fixture {
             garbage_every: crate::GARBAGE_EVERY,
             used: std::sync::Mutex::default(),
             refused_at: std::sync::Mutex::default(),
+            reads: std::sync::Mutex::default(),
             sign_ins: std::sync::Mutex::default(),
             oidc_provider: std::sync::Mutex::default(),
             oidc_requests: 0.into(),

@@ -607,6 +607,12 @@ pub struct AuditEntry {
     pub at: String,
     /// The caller.
     pub by: String,
+    /// The user behind the caller's credential.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The event in words, such as `restored the database of shop to 2026-03-01T14:02:00Z`.
+    #[serde(default)]
+    pub action: String,
     /// The request's method and path.
     pub request: String,
     /// The affected app, if any.
@@ -621,6 +627,9 @@ pub struct AuditEntry {
     /// The reason the request was rejected, if it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
+    /// The further apps under which it is filed: the parent of a preview, and those that share a database or a credential.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_apps: Vec<AppId>,
 }
 
 /// The response of the status endpoint.
