@@ -6,5 +6,6 @@ mod grant;
 mod holdings;
 pub(crate) mod key;
 pub(crate) mod login;
+pub(crate) mod protection;
 pub(crate) mod token;
 pub(crate) mod user;

@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::builder::TypedValueParser;
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 
-use crate::access::{dashboard, key, login, token, user};
+use crate::access::{dashboard, key, login, protection, token, user};
 use crate::apps::{app, compose, env, export, import, meta, open, rename, secrets};
 use crate::cluster::{alert, backup, backups, clusters, doctor, sink, status};
 use crate::data::{datastore, resource, trash, volume};
@@ -54,7 +54,7 @@ enum Command {
     Trash(trash::Trash),
     /// Rename an app, with its URL and git remote
     Rename(rename::Rename),
-    /// List apps
+    /// List apps, and protect their data
     Apps(app::Apps),
     /// Show an app's URL, git remote, release, jobs and operations in progress
     Info,
@@ -286,6 +286,11 @@ fn run(program: &'static Program, args: Vec<OsString>) -> Result<ExitCode> {
         Some(command) => dispatch(command, &context),
         None => program.host.expect("only a host adds commands").run(&matches, &context),
     };
+    if let Err(error) = &outcome
+        && protection::await_confirmation(&context, error)?
+    {
+        return run(program, args);
+    }
     outcome.map_err(|error| crate::support::flags::name_in(error, || self::command(program), &matches))
 }
 
@@ -297,6 +302,10 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Undelete(args) => trash::undelete(context, args),
         Command::Trash(args) => trash::trash(context, args),
         Command::Rename(args) => rename::rename(context, args),
+        Command::Apps(app::Apps { verb: Some(verb), .. }) => {
+            let (scope, wanted) = verb.protection();
+            protection::set(context, scope, &wanted)
+        }
         Command::Apps(args) => app::apps(context, &args),
         Command::Info => app::show(context),
         Command::Meta(args) => meta::meta(context, args),

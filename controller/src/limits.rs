@@ -348,3 +348,9 @@ pub(crate) const LAPSE_DAYS_MAX: u32 = 365;
 
 /// The time within which equal reads of secrets by one caller have one entry in the audit log.
 pub(crate) const READS_EVERY: Duration = Duration::from_mins(10);
+
+/// The time for which a request waits for a confirmation, and then the time in which it can be repeated.
+pub(crate) const CONFIRMATION_LASTS_MS: u64 = 10 * 60_000;
+
+/// The requests of one credential that wait for a confirmation. A further one replaces the oldest.
+pub(crate) const CONFIRMATIONS_MAX: usize = 20;

@@ -20,6 +20,7 @@ pub(crate) mod jobs;
 pub(crate) mod lookup;
 pub(crate) mod permissions;
 pub(crate) mod previews;
+pub(crate) mod protection;
 pub(crate) mod releases;
 pub(crate) mod resources;
 pub(crate) mod routes;

@@ -77,6 +77,8 @@ pub(crate) const TABLE: &[Action] = &[
     action("/apps/:app/tasks/:task/run", AppDeploy, |request, _, _| app::run_task(request)),
     action("/apps/:app/run", AppDeploy, run::run),
     action("/apps/:app/maintenance/:state", AppAdmin, |request, _, _| app::maintenance(request)),
+    action("/apps/:app/protection/:state", AppAdmin, |request, form, _| people::protect(request, form)),
+    action("/confirm/:confirmation/approve", AppAdmin, |request, _, _| people::confirm(request)),
     action("/apps/:app/delete", AppAdmin, |request, form, _| app::delete(request, form)),
     action("/hosts/invite", ClusterAdmin, |request, _, _| cluster::invite(request)),
     action("/hosts/:host/drain", ClusterAdmin, cluster::drain),

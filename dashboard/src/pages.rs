@@ -64,6 +64,9 @@ pub(crate) const TABLE: &[Page] = &[
     page("/access", "access", AppAdmin, people::access),
     page("/account", "account", AppRead, people::account),
     page("/device", "device", AppRead, |_| Ok(json!({}))),
+    page("/confirm/:confirmation", "confirm", AppRead, |request| {
+        list("request", request.get(&endpoints::CONFIRMATION, &[request.param(0)], &[]))
+    }),
     page("/audit", "audit", AppAdmin, cluster::audit),
     page("/sessions", "sessions", AppRead, |request| list("sessions", request.get(&endpoints::SESSIONS, &[], &[]))),
 ];

@@ -53,6 +53,7 @@ pub(crate) fn inspect(context: &Context) -> Result<Seen> {
             return Err(Fault::NotRoot.error("only root can inspect the host").into());
         }
         seen.daemon = Some(answer.is_ok());
+        seen.diverted = diverted(&host.call(&host_api::JOBS, &[], &()).unwrap_or_default());
         seen.removed = hostd::removal::check(&config).err().map(|error| error.to_string());
         seen.certificate_days = certificate_days(&config);
         seen.domain = domain(&config);
@@ -67,6 +68,17 @@ pub(crate) fn inspect(context: &Context) -> Result<Seen> {
         seen.taken = taken(&config);
     }
     Ok(seen)
+}
+
+/// The ports that jobs publish, and on which a program of the host also waits for other machines.
+fn diverted(jobs: &[host_api::HostJob]) -> Vec<(u16, String)> {
+    let listening = ports::listening(std::process::id().cast_signed());
+    let is_wanted = |port: &u16| listening.iter().any(|address| address.port() == *port && !address.ip().is_loopback());
+    let of_job = |job: &host_api::HostJob| {
+        let ports = job.spec.published.iter().map(|port| port.host).filter(is_wanted);
+        Vec::from_iter(ports.map(|port| (port, job.spec.app_name.to_string())))
+    };
+    jobs.iter().filter(|job| job.status.pid.is_some()).flat_map(of_job).collect()
 }
 
 /// The store of a daemon that has started without a quorum. It serves nothing else until there is one.

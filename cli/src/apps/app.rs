@@ -53,6 +53,30 @@ pub(crate) struct Apps {
     /// List the platform's own apps instead
     #[arg(long)]
     system: bool,
+    #[command(subcommand)]
+    pub(crate) verb: Option<AppsVerb>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum AppsVerb {
+    /// Require a person's confirmation in the browser to destroy the data of an app or an environment
+    Protect {
+        /// An app, or project:NAME[/ENVIRONMENT], whose default is production; default: --app
+        scope: Option<String>,
+    },
+    /// Lift the protection, which needs that confirmation too
+    Unprotect {
+        /// An app, or project:NAME[/ENVIRONMENT]; default: --app
+        scope: Option<String>,
+    },
+}
+
+impl AppsVerb {
+    pub(crate) fn protection(self) -> (Option<String>, endpoints::Protection) {
+        let protected = matches!(self, AppsVerb::Protect { .. });
+        let (AppsVerb::Protect { scope } | AppsVerb::Unprotect { scope }) = self;
+        (scope, endpoints::Protection { protected })
+    }
 }
 
 pub(crate) fn create(context: &Context, args: &Create) -> Result<()> {

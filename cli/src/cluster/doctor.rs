@@ -94,6 +94,7 @@ fn ask_controller(context: &Context, seen: &mut Seen) -> Vec<types::host_loss::A
     let is_up = conditions.is_some_and(|all| all.iter().all(|condition| condition.id != "controller"));
     let Some(controller) = is_up.then(|| context.controller().ok()).flatten() else { return Vec::new() };
     seen.dns = crate::routes::domain::serve::check(&controller).unwrap_or_default();
+    seen.has_open_host_ports = controller.call(&endpoints::HOST_PORT_RULE, &[], &()).is_ok_and(|rule| !rule.restricted);
     let report = controller.call(&endpoints::HOST_LOSS, &[], &()).unwrap_or_default();
     seen.loss_warnings = report.warnings;
     report.apps

@@ -104,8 +104,15 @@ impl<'a> PortChange<'a> {
         self.first.set(Some(ports[0].port).filter(|first| known.is_none() && *first != self.number));
     }
 
-    /// Say so if a port was added that gets no requests.
-    pub(super) fn explain(&self, app: &App, kind: &ProcessType) {
+    /// Say so if a port was added that gets no requests, or that only an older rule allows.
+    pub(super) fn explain(&self, controller: &rpc::Client, app: &App, kind: &ProcessType) {
+        if self.flags.host_port.is_some()
+            && controller.call(&endpoints::HOST_PORT_RULE, &[], &()).is_ok_and(|rule| !rule.restricted)
+        {
+            term::note(
+                "warning: every deployer can publish host ports here; `slipway network host-ports restricted` ends that",
+            );
+        }
         if let Some(first) = self.first.get() {
             let command = format!("slipway process set {kind} --port {} --primary --app {}", self.number, app.name);
             term::note(&format!(
@@ -136,7 +143,7 @@ pub(crate) fn port(context: &Context, args: Ports) -> Result<()> {
             release::change(context, &controller, &app, &options, &format!("port set {kind} {port}"), |new| {
                 release::process(new, &kind).map(|process| change.apply(&mut process.ports))
             })?;
-            change.explain(&app, &kind);
+            change.explain(&controller, &app, &kind);
             Ok(())
         }
         Verb::Remove { kind, port, options } => {

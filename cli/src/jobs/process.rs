@@ -180,7 +180,7 @@ fn set(context: &Context, controller: &Client, app: &App, args: &Set) -> Result<
     };
     place::remove_scaled(context, controller, (app, kind), &tags, options, edit)?;
     release::change(context, controller, app, options, description.trim_end(), edit)?;
-    port.iter().for_each(|port| port.explain(app, kind));
+    port.iter().for_each(|port| port.explain(controller, app, kind));
     Ok(())
 }
 

@@ -64,6 +64,12 @@ enum Verb {
         /// HOST:PORT, or `gateway` for each host's default gateway
         target: String,
     },
+    /// Show or set whether publishing a port on the hosts needs the role of a TCP route
+    HostPorts {
+        /// `restricted`, as in new clusters, or `open` to every app-deploy
+        #[arg(value_parser = ["restricted", "open"])]
+        rule: Option<String>,
+    },
     /// Show or switch the encryption of job traffic between hosts, or rotate its keys
     Encryption(encryption::Encryption),
 }
@@ -73,12 +79,28 @@ pub(crate) fn network(context: &Context, args: Network) -> Result<()> {
     let done = match args.verb.unwrap_or(Verb::List) {
         Verb::List => None,
         Verb::Encryption(args) => return encryption::run(context, &controller, &args),
+        Verb::HostPorts { rule } => return host_ports(context, &controller, rule.as_deref()),
         verb => Some(change(context, &controller, verb)?),
     };
     match done {
         Some(done) if context.format == Format::Table => term::out(&done),
         _ => list(context, &controller)?,
     }
+    Ok(())
+}
+
+fn host_ports(context: &Context, controller: &Client, rule: Option<&str>) -> Result<()> {
+    let rule = match rule.map(|rule| endpoints::HostPortRule { restricted: rule == "restricted" }) {
+        Some(rule) => controller.call(&endpoints::HOST_PORT_RULE_SET, &[], &rule)?,
+        None => controller.call(&endpoints::HOST_PORT_RULE, &[], &())?,
+    };
+    if context.format == Format::Json {
+        return term::json(&rule);
+    }
+    term::out(match rule.restricted {
+        true => "restricted: a new host port needs the role that a TCP route on it needs",
+        false => "open: the role app-deploy can publish any port from 1024 on the hosts",
+    });
     Ok(())
 }
 
@@ -89,7 +111,7 @@ fn change(context: &Context, controller: &Client, verb: Verb) -> Result<String> 
         |only: Option<AppName>| only.map(Ok).or(context.app_if_named().map(|name| name.parse())).transpose();
     let port_app = |only: Option<AppName>| only.map_or_else(|| context.app(controller).map(|app| app.name), Ok);
     Ok(match verb {
-        Verb::List | Verb::Encryption(_) => String::new(),
+        Verb::List | Verb::Encryption(_) | Verb::HostPorts { .. } => String::new(),
         Verb::Deny { .. } if context.app_if_named().is_some() => {
             let error = Fault::Validation.error("a destination is denied to all apps, and cannot be denied to one");
             bail!(error.hint(

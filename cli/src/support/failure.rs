@@ -102,7 +102,7 @@ fn known(error: &anyhow::Error, text: &str) -> Option<ApiError> {
 }
 
 /// The refusal in a chain of causes. A call that was refused shows the refusal's words as its own, and is itself the link.
-pub(super) fn refusal(error: &anyhow::Error) -> Option<&ApiError> {
+pub(crate) fn refusal(error: &anyhow::Error) -> Option<&ApiError> {
     error.chain().find_map(|cause| match cause.downcast_ref::<CallError>() {
         Some(CallError::Refused(refusal)) => Some(refusal),
         _ => cause.downcast_ref::<ApiError>(),

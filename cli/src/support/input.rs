@@ -112,7 +112,17 @@ impl Consent {
     }
 }
 
+/// Set when a command is repeated after a confirmation in the browser. Its user has already typed the name.
+static IS_CONFIRMED: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+
+pub(crate) fn skip_confirmations() {
+    IS_CONFIRMED.get_or_init(|| ());
+}
+
 fn expect(doing: &str, name: &str, mut terminal: impl io::BufRead) -> Result<()> {
+    if IS_CONFIRMED.get().is_some() {
+        return Ok(());
+    }
     term::note(&format!("You are {doing}. Type {name} to continue:"));
     let mut typed = String::new();
     terminal.read_line(&mut typed)?;

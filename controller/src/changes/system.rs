@@ -151,7 +151,11 @@ fn install(store: &StoreClient, wanted: &SystemApp) -> Result<(Change, Formation
     let strategy = if app.strategy == Strategy::OneDownOneUp { app.strategy } else { wanted.strategy };
     app.strategy = wanted.strategy;
     app.updated_at = Some(now_text());
-    let change = services::claim(store, Change::new(), &app, services::of_release(&app, &release))?;
+    let mut change = services::claim(store, Change::new(), &app, services::of_release(&app, &release))?;
+    // Only a new cluster has no controller yet.
+    if known.is_none() && app.name.as_str() == api::controller::SERVICE {
+        change = routes::ports::set_rule(change, &api::controller::HostPortRule { restricted: true });
+    }
     let change =
         releases::add(store, change, &release)?.with(|txn| ARTIFACTS.put_in(txn, &[artifact.id.as_str()], &artifact));
     match known {

@@ -11,6 +11,7 @@ mod holdings;
 pub(crate) mod keys;
 pub(crate) mod oidc;
 mod passkeys;
+pub(crate) mod protection;
 pub(crate) mod sessions;
 pub(crate) mod tokens;
 pub(crate) mod users;
@@ -112,10 +113,14 @@ pub(crate) fn admit(controller: &Controller, by: Principal, needs: Needs, call: 
             let grant = permissions::narrowed(&controller.store, &by.grant, role)?;
             if grant.role >= role { Ok(grant) } else { Err(permissions::too_little(&by, role, "this")) }
         }
-        Needs::Cluster => permissions::has_role(&by, Role::ClusterAdmin).map(|()| by.grant.clone()),
+        Needs::Cluster => {
+            permissions::has_role(&by, Role::ClusterAdmin)?;
+            protection::check_path(controller, &by, call, None).map(|()| by.grant.clone())
+        }
         Needs::App(role) => {
             let app = controller.app(call.param(0))?.value;
             permissions::check(&by, role, &app, call.param(0))?;
+            protection::check_path(controller, &by, call, Some(&app))?;
             Ok(permissions::narrowed_at(&by.grant, role, &app))
         }
     };

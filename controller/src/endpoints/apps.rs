@@ -22,6 +22,7 @@ use crate::changes::container::META_PREFIX;
 use crate::records::apps::{self, services, system};
 use crate::records::change::{Change, json, now_text};
 use crate::records::jobs::template::{is_system, service_name};
+use crate::records::protection;
 use crate::records::resources::datastores;
 use crate::records::routes;
 use crate::records::state::Controller;
@@ -149,10 +150,13 @@ pub(crate) fn check_meta(meta: Option<&Map>, app: Option<&App>) -> Result<(), Ap
 }
 
 /// The metadata of Compose gives an app the secrets and the ports of a project, so changing it needs the role that creates one.
-fn check_compose_meta(call: &Call, meta: &Map, app: &App) -> Result<(), ApiError> {
+fn check_compose_meta(controller: &Controller, call: &Call, meta: &Map, app: &App) -> Result<(), ApiError> {
     let by = call.by();
     let is_changed = |key: &&String| key.starts_with(META_PREFIX) && meta.get(*key) != app.meta.get(*key);
     let is_allowed = by.grant.includes(&Grant::new(Role::AppAdmin, []));
+    if is_allowed && meta.get(types::compose::META_PROJECT) != app.meta.get(types::compose::META_PROJECT) {
+        protection::check_app(controller, by, app, "change the project, and with it the admins, of")?;
+    }
     let Some(key) = meta.keys().chain(app.meta.keys()).find(is_changed).filter(|_| !is_allowed) else { return Ok(()) };
     let text = format!("changing meta.{key} needs the role app-admin for all apps, which {} does not have", by.name);
     Err(Fault::RoleTooSmall.error(text).hint("send those keys back unchanged; `slipway compose up` maintains them"))
@@ -190,7 +194,7 @@ pub(crate) fn update(controller: &Controller, call: &Call, new: &NewApp) -> Resu
         validate::rollout(&app.rollout, app.strategy)?;
         app.keep = new.keep.unwrap_or_default().over(&app.keep);
         if let Some(meta) = &new.meta {
-            check_compose_meta(call, meta, app)?;
+            check_compose_meta(controller, call, meta, app)?;
             app.meta.clone_from(meta);
         }
         Ok(())
@@ -208,7 +212,7 @@ pub(crate) fn set_meta(controller: &Controller, call: &Call, new: &MetaUpdate) -
         }
         validate::meta("meta", &meta)?;
         check_meta(Some(&meta), Some(app))?;
-        check_compose_meta(call, &meta, app)?;
+        check_compose_meta(controller, call, &meta, app)?;
         app.meta = meta;
         Ok(())
     })

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::controller::{ComposeDown, ComposeRun, ComposeUp, ComposeWork};
 use api::objects::COMPOSE_RUNS;
-use controller_core::compose::{self, Cluster, Next};
+use controller_core::compose::{self, Cluster, Next, Step};
 use rpc_server::serve::{Call, LineWriter};
 use stdx::IntoTree as _;
 use store_client::table::Row;
@@ -25,6 +25,7 @@ use crate::limits::COMMIT_TRIES_MAX;
 use crate::operations::compose::{self as operation, observe, status};
 use crate::records::ids::new_id;
 use crate::records::lookup::deployment_under_way;
+use crate::records::protection;
 use crate::records::state::Controller;
 use crate::records::{audit, inputs, permissions, routes};
 
@@ -132,7 +133,7 @@ fn repeated(controller: &Controller, call: &Call) -> Result<Option<String>, ApiE
 fn begin_up(controller: &Controller, call: &Call, project: &ComposeProject) -> Result<Option<String>, ApiError> {
     let id = new_id(call.query("id").unwrap_or_default())?;
     let Request { project, plan, author, .. } = &Request::read(controller, call, project)?;
-    let call = author;
+    let call = &confirmed(controller, author, plan)?;
     let input = match COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.filter(|row| row.value.ended_ms.is_none())
     {
         None if matches!(plan.next(&[].into()), Next::Done) => return Ok(None),
@@ -149,6 +150,31 @@ fn begin_up(controller: &Controller, call: &Call, project: &ComposeProject) -> R
     };
     begin(controller, call, &id, &ComposeWork::Up(Box::new(ComposeUp { input, ..ComposeUp::default() })))?;
     Ok(Some(id))
+}
+
+/// The call with which a run takes its steps. If they destroy data of a protected app, one confirmation covers all of them.
+fn confirmed(controller: &Controller, call: &Call, plan: &compose::Plan) -> Result<Call, ApiError> {
+    let (mut apps, mut actions) = (Vec::new(), Vec::new());
+    for service in &plan.services {
+        let words = |(_, step): &(_, Step)| match step {
+            Step::Remove => Some("delete".to_owned()),
+            Step::Adopt(_) => Some("adopt".to_owned()),
+            Step::Deprovision(id) | Step::Detach(id) => Some(format!("remove the resource {:.8} from", id.as_str())),
+            Step::Unset(compose::Item::Standby(..)) => Some("remove a standby from".to_owned()),
+            _ => None,
+        };
+        for action in service.steps.iter().filter_map(words) {
+            apps.push(controller.app(service.change.app.as_str())?.value);
+            actions.push(format!("{action} {}", service.change.app));
+        }
+    }
+    if protection::first_protected(&controller.store, &apps)?.is_none() {
+        return Ok(call.clone());
+    }
+    protection::check(controller, call.by(), &apps, &actions.join(", "))?;
+    let mut author = inputs::author(call);
+    author.origin.is_person = true;
+    inputs::call(&author, &[call.param(0)])
 }
 
 /// The record that follows `old`. A request with the input of the latest run joins that; any other replaces it.
@@ -261,6 +287,9 @@ fn plan_down(controller: &Controller, call: &Call) -> Result<ComposeDown, ApiErr
             let hint = format!("wait for it, or end it: slipway deployments abort --app {}", app.name);
             return Err(deployment_under_way(app, deployment).hint(hint));
         }
+    }
+    if !call.flag("dry_run") {
+        confirmed(controller, call, &plan)?;
     }
     let with_app = |service: &str| (service.to_owned(), cluster.members[service].app.id.clone());
     Ok(ComposeDown {

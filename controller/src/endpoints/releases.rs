@@ -27,6 +27,7 @@ use crate::records::change::{Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::jobs::tasks;
 use crate::records::lookup::{deployment_under_way, find_app_by_id};
+use crate::records::protection;
 use crate::records::routes::ports;
 use crate::records::state::Controller;
 use crate::records::{flynn, permissions, releases, secrets};
@@ -102,6 +103,12 @@ fn draft_from(
     images::check_release(&release, &artifacts)?;
     check_services(&app, &release)?;
     ports::check_release(controller, &release)?;
+    ports::check_role(&controller.store, call.by(), &app, &release, before.as_ref())?;
+    if app.is_system() {
+        protection::check_cluster(controller, call.by(), &format!("create a release of the system app {}", app.name))?;
+    } else if app.datastore().is_some() {
+        protection::check_app(controller, call.by(), &app, "create a release of the datastore")?;
+    }
     check_size(controller, &app, &release)?;
     if let Some(first) = queue.first().filter(|_| new.deploy && new.how.when_busy == WhenBusy::Refuse) {
         return Err(deployment_under_way(&app, first));

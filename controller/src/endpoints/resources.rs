@@ -21,6 +21,7 @@ use crate::changes;
 use crate::changes::resources::provider::{self, Rotation};
 use crate::records::change::{Caller, Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
+use crate::records::protection;
 use crate::records::resources::{self, ROWS_PER_TXN};
 use crate::records::state::Controller;
 use crate::records::{permissions, secrets, trash};
@@ -212,6 +213,7 @@ pub(crate) fn rotate(controller: &Controller, call: &Call) -> Result<Resource, A
 }
 
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
+    changes::resources::check_removal(controller, call, &changes::resources::find(controller, call)?.1.value)?;
     if call.flag("purge") {
         return purge(controller, call);
     }
@@ -263,6 +265,12 @@ pub(crate) fn detach(controller: &Controller, call: &Call) -> Result<Resource, A
                 format!("app {} does not use resource {}", app.name, resource.id),
             ));
         }
+        protection::check_app(
+            controller,
+            call.by(),
+            &app,
+            &format!("detach the resource {:.8} from", resource.id.as_str()),
+        )?;
         let change = resources::part(&controller.store, Change::new(), &mut resource, &app.id)?;
         let change = change.with(|txn| RESOURCES.put_in(txn, &[resource.id.as_str()], &resource));
         let told = json(&resources::without_secrets(&resource));

@@ -9,7 +9,7 @@ use rpc_server::serve::{Call, Exchange};
 use types::app::Release;
 use types::{ApiError, Code};
 
-use crate::endpoints::access::{audit, keys, oidc, sessions, tokens, users};
+use crate::endpoints::access::{audit, keys, oidc, protection, sessions, tokens, users};
 use crate::endpoints::apps::{self, garbage, links, summaries};
 use crate::endpoints::cluster::{alerts, backup, hosts, network, restore, scheduled_backups, sinks, status};
 use crate::endpoints::formations::{self, autoscale, expanded};
@@ -65,7 +65,7 @@ pub(crate) fn service(controller: Arc<Controller>, listener: Listener) -> Servic
         .on(&endpoints::OPENAPI, |_, _, ()| {
             Ok(rpc::openapi::document("Slipway controller", env!("CARGO_PKG_VERSION"), endpoints::TABLE))
         });
-    let service = with_compose(with_alerts(with_sessions(users::with_endpoints(service))));
+    let service = with_compose(with_alerts(with_sessions(users::with_endpoints(protection::with_endpoints(service)))));
     let service = hosts::with_endpoints(service).on(&endpoints::APP_SUMMARIES, |c, call, ()| summaries::list(c, call));
     let service = super::metrics::with_endpoints(service);
     let service = super::connections::with_endpoints(super::previews::with_endpoints(service))
@@ -118,6 +118,8 @@ fn with_network(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::APP_NETWORKS, |c, _, ()| network::of_apps(c))
         .on(&endpoints::APP_NETWORK, |c, call, ()| network::of_app(c, call))
         .on(&endpoints::APP_NETWORK_SET, |c, call, body| network::set_of_app(c, call, &body))
+        .on(&endpoints::HOST_PORT_RULE, |c, _, ()| records::routes::ports::rule(&c.store))
+        .on(&endpoints::HOST_PORT_RULE_SET, network::set_host_port_rule)
         .on(&endpoints::NETWORK_PROBE, |c, _, ()| network::probe(c))
         .on(&endpoints::ENCRYPTION, |c, _, ()| network::encryption(&c.store))
         .on(&endpoints::ENCRYPTION_CHANGE, network::change_encryption)

@@ -14,6 +14,7 @@ use crate::changes::trash::{delete, purge, undelete, volumes};
 use crate::records::apps::names;
 use crate::records::change::{Caller, Change};
 use crate::records::cluster::retention;
+use crate::records::protection;
 use crate::records::resources::datastores;
 use crate::records::state::Controller;
 use crate::records::{permissions, trash};
@@ -48,7 +49,16 @@ fn find_kept(controller: &Controller, call: &Call) -> Result<Row<TrashRecord>, A
 
 /// `DELETE /trash/:entry`
 pub(crate) fn purge(controller: &Controller, call: &Call) -> Result<TrashEntry, ApiError> {
-    delete::finish(controller, &find(controller, call)?.id)?;
+    let Row { id, value: record, .. } = find(controller, call)?;
+    // Its apps may have been protected when it was deleted, or since.
+    let mut owners =
+        protection::find(&controller.store, &Vec::from_iter(record.owners.iter().map(|app| app.id.clone())))?;
+    owners.extend(
+        record.owners.iter().filter(|old| owners.iter().all(|app| app.id != old.id)).cloned().collect::<Vec<_>>(),
+    );
+    let action = format!("purge the {} {} from the trash ({id:.8})", record.kind().as_str(), record.name);
+    protection::check(controller, call.by(), &owners, &action)?;
+    delete::finish(controller, &id)?;
     let row = find_kept(controller, call)?;
     // The app goes last, so that an interrupted request can be repeated.
     if let (TrashKind::App, Some(deleted)) = (row.value.kind(), &row.value.app) {

@@ -148,6 +148,7 @@ fn sweep(controller: &Controller, trimmed: &mut Option<Trimmed>) -> Result<(), A
         return Ok(());
     }
     credentials::remove_expired(controller, os::clock::wall())?;
+    crate::records::protection::expire(&controller.store)?;
     trim_histories(controller, trimmed)?;
     garbage::artifacts::mark_all(controller)?;
     blob_store::remove_slugs(controller)?;

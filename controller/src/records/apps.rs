@@ -37,6 +37,7 @@ pub(crate) fn blank(id: AppId, name: AppName) -> App {
         keep: Retention::default(),
         replaced_volumes: BTreeMap::new(),
         service_prefix: None,
+        protected: false,
         previews: None,
         preview: None,
         created_at: now.clone(),

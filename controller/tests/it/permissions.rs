@@ -240,7 +240,7 @@ fn what_belongs_to_another_app_is_not_there() {
         // Content by digest, stacks, tokens by name, and an address that only says where to push.
         ":sha256" | ":layer" | ":token" | ":repository" => None,
         // The tests of users cover these.
-        ":user" | ":passkey" => None,
+        ":user" | ":passkey" | ":confirmation" => None,
         // A project is only a name; the tests of Compose cover the apps that have it.
         ":project" => None,
         part if part.starts_with(':') => panic!("{part} is new: whose is it?"),

@@ -81,6 +81,26 @@ pub(super) fn approve_login(request: &Request<'_>, form: &Form) -> Result<Outcom
     Ok(Outcome::Go("Approved. Go back to your terminal".to_owned(), "/account".to_owned()))
 }
 
+pub(super) fn protect(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let protected = request.param(1) == "on";
+    if !protected {
+        form.confirm(request.param(0))?;
+    }
+    let apps =
+        request.api.call(&endpoints::PROTECTION_SET, &[request.param(0)], &endpoints::Protection { protected })?;
+    let names = Vec::from_iter(apps.iter().map(|app| app.name.as_str())).join(", ");
+    Ok(Outcome::Done(if protected {
+        format!("Protected {names}")
+    } else {
+        format!("Lifted the protection of {names}")
+    }))
+}
+
+pub(super) fn confirm(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    request.api.call(&endpoints::CONFIRM, &[request.param(0)], &())?;
+    Ok(Outcome::Done("Confirmed".to_owned()))
+}
+
 /// The role, the apps and the lifetime in seconds of a new token or key.
 fn grant(form: &Form) -> Result<(Role, Vec<String>, Option<u64>), ApiError> {
     Ok((role(form)?, form.list("apps"), form.number("days")?.map(|days| u64::from(days) * 86_400)))

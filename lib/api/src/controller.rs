@@ -37,6 +37,7 @@ pub(crate) mod images;
 pub(crate) mod imports;
 mod null;
 pub(crate) mod previews;
+pub(crate) mod protection;
 pub(crate) mod resource_operations;
 mod resources;
 mod routes;
@@ -82,6 +83,7 @@ pub use previews::{
     CommitRange, CommitSummary, NewPreview, NewPromotion, PreviewBranch, PreviewSettingsChange, PreviewSummary,
     Previews, Promotion,
 };
+pub use protection::{Confirmation, HostPortRule, Protection};
 pub use resource_operations::{NewResourceOperation, OperationRecord};
 pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
 pub use routes::{MaintenanceMode, NewCertificate, NewRoute};
@@ -144,6 +146,16 @@ endpoints! {
     APP_META: post "/apps/:app/meta", Needs::App(Role::AppAdmin), MetaUpdate => App;
     /// Rename an app and move its default route, in one transaction. Its services keep their names.
     APP_RENAME: post "/apps/:app/rename", Needs::App(Role::AppAdmin), AppRename => App;
+    /// Protect an app and the other apps of its environment, or lift that. Returns those apps.
+    PROTECTION_SET: put "/apps/:app/protection", Needs::App(Role::AppAdmin), Protection => Vec<App>;
+    /// Get a request that needs a confirmation. It is shown to its caller, and to those who can confirm it.
+    CONFIRMATION: get "/confirmations/:confirmation", Needs::Some(Role::AppRead), () => Confirmation;
+    /// Confirm a request. The caller must be a browser that no token has signed in, or root on a host.
+    CONFIRM: post "/confirmations/:confirmation", Needs::Some(Role::AppAdmin), () => Confirmation;
+    /// Get the rule for the ports that apps publish on the hosts.
+    HOST_PORT_RULE: get "/network/host-ports", Needs::Some(Role::AppRead), () => HostPortRule;
+    /// Set that rule. Ports that are published stay so.
+    HOST_PORT_RULE_SET: put "/network/host-ports", Needs::Cluster, HostPortRule => HostPortRule;
     /// Create an app with its release, links, routes, tasks and job counts. If the import fails, the app is deleted.
     IMPORT: post "/imports", Needs::Some(Role::AppAdmin), NewImport => Imported;
     /// Delete an app with its routes, formations, releases and jobs. It stays in the trash, unless the query `purge` is set.

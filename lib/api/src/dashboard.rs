@@ -27,6 +27,9 @@ pub const INVITATION_PATH: &str = "/sign-in/invitation";
 /// The page at which a user approves a login of the CLI. The query `code` fills its form.
 pub const DEVICE_PATH: &str = "/device";
 
+/// The start of the path at which a person confirms a request. Its id follows.
+pub const CONFIRM_PATH: &str = "/confirm/";
+
 /// The path to which an OpenID provider returns the browser.
 pub const OIDC_PATH: &str = "/sign-in/oidc";
 

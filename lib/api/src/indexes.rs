@@ -51,6 +51,10 @@ pub const PROJECT_APPS: Index<App> = Index::new("objects/index/project-apps/", |
     base.map(environments_key).into_iter().chain([project_key(name)]).collect()
 });
 
+/// Protected apps, under [`NO_APP`].
+pub const PROTECTED_APPS: Index<App> =
+    Index::new("objects/index/protected-apps/", |app| Vec::from_iter(app.protected.then(|| NO_APP.to_owned())));
+
 /// Routes by their app.
 pub const ROUTES_BY_APP: Index<Route> =
     Index::new("objects/index/app-routes/", |route| Vec::from_iter(route.app().map(String::from)));

@@ -24,7 +24,8 @@ use crate::keyring::Confidential;
 pub use crate::releases::RELEASES;
 
 /// Apps, by id.
-pub const APPS: Table<App> = Table::new("objects/apps/").indexed(&[indexes::PREVIEWS, indexes::PROJECT_APPS]);
+pub const APPS: Table<App> =
+    Table::new("objects/apps/").indexed(&[indexes::PREVIEWS, indexes::PROJECT_APPS, indexes::PROTECTED_APPS]);
 /// App ids, by name. The transaction that creates an app requires its row to be absent.
 pub const APP_NAMES: Table<AppId> = Table::new("objects/app-names/");
 /// Artifacts, by id.
@@ -87,6 +88,9 @@ pub const TOKENS: Table<TokenRecord> = Table::new("objects/tokens/").indexed(&[i
 pub const TOKEN_NAMES: Table<KeyId> = Table::new("objects/token-names/");
 /// When keys and tokens were last used, by id, in Unix milliseconds.
 pub const USED: Table<u64> = Table::new("objects/used/");
+/// The requests that wait for a person's confirmation, or have it, by id.
+pub const CONFIRMATIONS: Table<crate::controller::protection::Confirmation> = Table::new("objects/confirmations/");
+
 /// The audit log, by zero-padded sequence number.
 pub const AUDIT: Table<AuditEntry> = Table::new("objects/audit/");
 /// Events, by the controller's event number with leading zeros.
@@ -184,6 +188,9 @@ pub const PAUSED_SETTING: &str = "paused";
 pub fn is_paused(store: &StoreClient) -> Result<bool, StoreError> {
     Ok(SETTINGS.get(store, &[PAUSED_SETTING])?.is_some())
 }
+
+/// The setting that exists while a host port needs the role of a TCP route. New clusters have it.
+pub const HOST_PORTS_SETTING: &str = "host-ports-restricted";
 
 /// The retention setting: a `ClusterRetention` as JSON.
 pub const KEEP_SETTING: &str = "keep";

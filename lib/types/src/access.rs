@@ -84,6 +84,7 @@ mod tests {
             keep: crate::retention::Retention::default(),
             replaced_volumes: alloc::collections::BTreeMap::new(),
             service_prefix: None,
+            protected: false,
             created_at: None,
             updated_at: None,
         }

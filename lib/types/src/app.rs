@@ -71,6 +71,9 @@ pub struct App {
     /// Present if the app is a preview of another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preview: Option<Box<Preview>>,
+    /// Whether destroying its data needs a person's confirmation. That also holds for the other apps of its environment.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub protected: bool,
     /// Creation time (RFC 3339).
     #[serde(default)]
     pub created_at: Option<String>,

@@ -44,13 +44,14 @@ const RENAMED: [(&str, &str); 14] = [
 ];
 
 /// Fields and whole requests, with the reason why the file lacks them.
-const EXCLUDED: [(&str, &str); 10] = [
+const EXCLUDED: [(&str, &str); 11] = [
     (
         "it is a secret or a key, which must not be in git",
         "NewRoute.certificate NewRoute.tls_cert NewRoute.tls_key NewRoute.ocsp NewRoute.remove_certificate RegistrySettings \
          PreviewSettingsChange.password",
     ),
     ("it decides which file is applied, and with whose permissions", "ConnectionChange Approval"),
+    ("it guards the app against the file, among others", "Protection"),
     ("it is a response to an incident, which a merge must not undo", "MaintenanceMode"),
     ("it names a host, and the file must apply to any cluster", "StandbySettings.host NewAppVolume NewVolumeMove"),
     (

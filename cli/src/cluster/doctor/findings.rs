@@ -37,6 +37,10 @@ pub struct Seen {
     pub removed: Option<String>,
     /// Ports that the daemon needs, with the processes that hold them.
     pub taken: Vec<(u16, String)>,
+    /// The ports on which a program of this host listens although a job gets their traffic, each with the job's app.
+    pub diverted: Vec<(u16, String)>,
+    /// Whether every deployer may publish host ports, as in a cluster from before that needed a higher role.
+    pub has_open_host_ports: bool,
     /// Days since the host's certificate was renewed.
     pub certificate_days: Option<u64>,
     /// The cluster's status and conditions.
@@ -227,6 +231,18 @@ fn machine(seen: &Seen) -> Vec<Finding> {
     }
     if !seen.lacks.is_empty() {
         all.push(found(Fault::KernelUnfit, format!("the kernel lacks {}", seen.lacks.join(", "))));
+    }
+    for (port, app) in &seen.diverted {
+        let what = format!("a program of this host listens on port {port}, but its traffic goes to a job of app {app}");
+        let todo = vec![format!("move one of the two to another port; `slipway process --app {app}` shows the job's")];
+        all.push(Finding { todo, ..found(Fault::PortInUse, what) });
+    }
+    if seen.has_open_host_ports {
+        let what = "the role app-deploy can publish any port from 1024 on the hosts, and so take the traffic of their programs";
+        let todo = vec![
+            "`slipway network host-ports restricted` requires the role of a TCP route, as new clusters do".to_owned(),
+        ];
+        all.push(Finding { weight: Weight::Note, todo, ..found(Fault::RoleTooSmall, what) });
     }
     // A host that runs says itself when its disk is full.
     if let Some((free, whole)) = seen.disk

@@ -36,6 +36,7 @@ use super::sessions::Applicant;
 use crate::limits::{LAPSE_DAYS_MAX, OIDC_REQUESTS_MAX, OIDC_RULES_MAX};
 use crate::records::change::{Change, json};
 use crate::records::dashboard::{self, secure_host};
+use crate::records::protection;
 use crate::records::state::Controller;
 use crate::records::users::{self, rules, scopes};
 use crate::records::{audit, credentials, secrets};
@@ -289,6 +290,12 @@ fn validate(settings: &OidcSettings) -> Result<(), ApiError> {
 pub(crate) fn set(controller: &Controller, call: &Call, settings: OidcSettings) -> Result<OidcStatus, ApiError> {
     validate(&settings)?;
     delegation::check_lasting(call.by())?;
+    let shown = json(&OidcSettings { client_secret: Confidential::default(), ca: String::new(), ..settings.clone() });
+    protection::check_cluster(
+        controller,
+        call.by(),
+        &format!("let people sign in through {}: {shown}", settings.issuer),
+    )?;
     let grants = settings.rules.iter().map(|rule| grant(controller, call, rule)).collect::<Result<_, _>>()?;
     let revocations = users::oidc(&controller.store)?.map_or(0, |old| old.revocations + 1);
     let record = OidcRecord { id: os::entropy::uuid(), settings, grants, revocations };
@@ -327,6 +334,14 @@ pub(crate) fn set_rule(controller: &Controller, call: &Call, change: &OidcRuleCh
         match change {
             OidcRuleChange::Add(rule) => {
                 delegation::check_lasting(call.by())?;
+                if rule.role >= types::access::Role::AppAdmin {
+                    let apps = if rule.apps.is_empty() { "all apps".to_owned() } else { rule.apps.join(", ") };
+                    protection::check_cluster(
+                        controller,
+                        call.by(),
+                        &format!("give {} the role {} for {apps}", rule.users, rule.role),
+                    )?;
+                }
                 all.push((rule.clone(), grant(controller, call, rule)?));
             }
             OidcRuleChange::Remove(users) if all.len() == count => {

@@ -20,6 +20,7 @@ use crate::limits::{INVITATION_LASTS_MS, USER_NAME_CHARS_MAX, USER_ROLES_MAX};
 use crate::records::change::{Change, now_text};
 use crate::records::cluster::hosts;
 use crate::records::ids::digest;
+use crate::records::protection;
 use crate::records::state::Controller;
 use crate::records::users::{self, Access, scopes};
 use crate::records::{dashboard, permissions};
@@ -122,11 +123,12 @@ fn held_scope(store: &StoreClient, user: &UserRecord, text: Option<&str>) -> Res
 
 /// A user after a change of their roles.
 fn with_role(
-    store: &StoreClient,
+    controller: &Controller,
     by: &Principal,
     mut user: UserRecord,
     change: &RoleChange,
 ) -> Result<UserRecord, ApiError> {
+    let store = &controller.store;
     if let Some(role) = change.role {
         delegation::check_lasting(by)?;
         scopes::check_role(store, role, &change.apps)?;
@@ -148,6 +150,14 @@ fn with_role(
             let text = format!("{} cannot change the role {role} for {}", by.name, name.unwrap_or("all apps"));
             return Err(Fault::RoleTooSmall.error(text).hint("name apps that you administer with --for"));
         }
+        if change.role >= Some(Role::AppAdmin) {
+            // A token could otherwise make an admin of a user whose passkey it has created.
+            let action = format!("give {} the role {role} for {}", user.name, name.unwrap_or("all apps"));
+            match name {
+                Some(name) => protection::check(controller, by, &scopes::find(store, by, name)?.1, &action)?,
+                None => protection::check_cluster(controller, by, &action)?,
+            }
+        }
         user.revocations += u64::from(change.role < old);
         user.roles.extend(change.role.map(|role| Binding { role, scope }));
     }
@@ -162,7 +172,7 @@ fn set_role(controller: &Controller, call: &Call, change: &RoleChange) -> Result
     let store = &controller.store;
     let (user, _) = controller.writer.commit(call, || {
         let old = active(named(store, call)?)?;
-        let user = with_role(store, call.by(), old.clone(), change)?;
+        let user = with_role(controller, call.by(), old.clone(), change)?;
         let scopes = if change.apps.is_empty() { "all apps".to_owned() } else { change.apps.join(", ") };
         let action = match change.role {
             Some(role) => format!("gave {} the role {role} for {scopes}", user.name),
@@ -194,8 +204,16 @@ fn invite(controller: &Controller, call: &Call, new: &NewUser) -> Result<UserInv
         let old = users::named(store, &new.name)?;
         let kept = old.clone().filter(|old| old.removed_at.is_none());
         let mut user = kept.map_or_else(|| users::blank(store, &new.name, &by.name), Ok)?;
+        // The link gives a passkey, also for the roles that the user has or that the provider may add.
+        if user.roles.iter().any(|binding| binding.role >= Role::AppAdmin) || users::oidc(store)?.is_some() {
+            protection::check_cluster(
+                controller,
+                by,
+                &format!("create a link with which anybody can sign in as {}", user.name),
+            )?;
+        }
         if new.role.is_some() {
-            user = with_role(store, by, user, &RoleChange { role: new.role, apps: new.apps.clone() })?;
+            user = with_role(controller, by, user, &RoleChange { role: new.role, apps: new.apps.clone() })?;
         }
         let inviter = by.origin.ownership.user_id.clone();
         user.invitation = Some(InvitationRecord { proof: digest(&secret), expires_ms, inviter });

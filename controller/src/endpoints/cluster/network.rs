@@ -113,3 +113,15 @@ pub(crate) fn change_encryption(
     };
     Ok(controller.writer.commit(call, build)?.0)
 }
+
+/// `PUT /network/host-ports`
+pub(crate) fn set_host_port_rule(
+    controller: &Controller,
+    call: &Call,
+    rule: api::controller::HostPortRule,
+) -> Result<api::controller::HostPortRule, ApiError> {
+    let change =
+        crate::records::routes::ports::set_rule(Change::new(), &rule).tell(None, "host_port_rule", LATEST, json(&rule));
+    controller.writer.commit(call, || Ok((change.clone(), ())))?;
+    Ok(rule)
+}

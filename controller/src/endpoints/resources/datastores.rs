@@ -19,6 +19,7 @@ use crate::operations::datastore_restore;
 use crate::records::change::wording::APP;
 use crate::records::change::{Change, json, now_text};
 use crate::records::cluster::hosts;
+use crate::records::protection;
 use crate::records::resources::datastores::{self, BACKUP_URL, running, view, want};
 use crate::records::state::Controller;
 use crate::records::{audit, deployments, permissions, releases, secrets};
@@ -55,6 +56,7 @@ pub(crate) fn change(
     let id = found.wanted.app.as_str();
     let asked = &without_plan(controller, &found, asked)?;
     check_members(controller, &found, asked)?;
+    check_protection(controller, call, &found, asked)?;
     if found.wanted.temporary && matches!(asked, DatastoreChange::Restore(_) | DatastoreChange::Upgrade) {
         return Err(changes::datastores::no_archive(&found));
     }
@@ -121,6 +123,40 @@ pub(crate) fn change(
     })?;
     slots::tend(controller, id, &[].into())?;
     status(controller, call)
+}
+
+/// Require a confirmation for a change that discards data or backups of a protected app.
+fn check_protection(
+    controller: &Controller,
+    call: &Call,
+    view: &View,
+    asked: &DatastoreChange,
+) -> Result<(), ApiError> {
+    let action = match asked {
+        DatastoreChange::Restore(at) => format!("go back to {at} with the database"),
+        DatastoreChange::Abandon => "abandon the lost members of the database".to_owned(),
+        DatastoreChange::Update(Some(image)) => format!("run the image {image} in the database"),
+        DatastoreChange::Set(settings) => {
+            let is_shorter =
+                |days: &&String| !days.parse().is_ok_and(|days: u64| days >= u64::from(view.wanted.keep_days));
+            let days = settings.get("keep_days").filter(is_shorter).map(|days| format!("keep_days={days}"));
+            // The digest ties the confirmation to the address, which has credentials.
+            let url =
+                settings.get("backup_url").map(|url| format!("backup_url ({:.8})", crate::records::ids::digest(url)));
+            let changes = Vec::from_iter(days.into_iter().chain(url));
+            if changes.is_empty() {
+                return Ok(());
+            }
+            format!("set {} for the backups of the database", changes.join(" and "))
+        }
+        _ => return Ok(()),
+    };
+    check_data(controller, call, view, &action)
+}
+
+fn check_data(controller: &Controller, call: &Call, view: &View, action: &str) -> Result<(), ApiError> {
+    let apps = resources::find(controller, call)?.1.value.apps;
+    protection::check_users(controller, call.by(), &apps, &format!("{action} {}", view.wanted.name))
 }
 
 /// A change in the words of the audit log.
@@ -322,6 +358,9 @@ pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<R
         _ => Role::AppAdmin,
     };
     let view = find(controller, call, role)?;
+    if call.flag("before_load") {
+        check_data(controller, call, &view, "load a dump over the data of the database")?;
+    }
     if tool == Tool::Key {
         permissions::need_cluster_admin(call.by(), "the key of the backups")?;
     }

@@ -56,6 +56,10 @@ pub(crate) fn start(
             ResourceAction::Add => (new_resource(controller, &caller, &provider, new)?, vec![app.id.clone()]),
             _ => existing_resource(controller, &caller, &app, &provider, new)?,
         };
+        if new.action == ResourceAction::Remove {
+            let removed = changes::resources::find_of(controller, call.by(), &provider, &new.resource)?;
+            changes::resources::check_removal(controller, call, &removed.value)?;
+        }
         check_idle(controller, &deployed)?;
         let mut config = (new.action == ResourceAction::Add).then(|| json(&new.config));
         if new.action == ResourceAction::Add {

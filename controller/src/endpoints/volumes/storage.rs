@@ -24,6 +24,7 @@ use crate::limits::{COPY_QUIET_MAX, SNAPSHOTS_MAX, STORAGE_WAIT, VOLUMES_MAX};
 use crate::records::audit;
 use crate::records::change::wording::APP;
 use crate::records::cluster::hosts;
+use crate::records::protection;
 use crate::records::state::Controller;
 
 /// How often it is looked whether somebody still waits for a copy.
@@ -123,6 +124,14 @@ pub(crate) fn create(
     let name = call.param(1);
     let volume = full(&app, name)?;
     check_not_moving(&controller.store, &app.id, &volume)?;
+    if new.replace {
+        protection::check_app(
+            controller,
+            call.by(),
+            &app,
+            &format!("put {:?} in place of the volume {name} of", new.from),
+        )?;
+    }
     let from = if new.from.is_empty() { None } else { Some(origin(controller, &app, &new.from)?) };
     let (from, snapshot_host) = from.map_or((None, None), |(from, host)| (Some(from), Some(host)));
     let there = home_within_limit(controller, &app, &volume)?;

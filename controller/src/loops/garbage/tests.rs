@@ -214,6 +214,7 @@ fn blog() -> types::app::App {
         keep: types::retention::Retention::default(),
         replaced_volumes: std::collections::BTreeMap::new(),
         service_prefix: None,
+        protected: false,
         created_at: None,
         updated_at: None,
     }

@@ -161,7 +161,10 @@ impl Executor<'_> {
             Step::Remove if app.preview.is_some() => {
                 drop(previews::end(controller, call.into(), app, "it was removed")?)
             }
-            Step::Remove => drop(trash::delete::app(controller, call.into(), app)?),
+            Step::Remove => {
+                records::protection::check_app(controller, call.by(), app, "delete app")?;
+                trash::delete::app(controller, call.into(), app)?;
+            }
         }
         Ok(None)
     }

@@ -17,6 +17,9 @@ APP_UPDATE changed the settings of {app}
 APP_META changed the metadata of {app}
 APP_RENAME renamed {0} to {}
 APP_DELETE deleted {app}
+PROTECTION_SET changed the protection of {app}
+CONFIRM confirmed a request
+HOST_PORT_RULE_SET changed the role that host ports need
 APP_COLLECT deleted old releases of {app}
 IMPORT imported {app}
 DECLARED_SET applied the declared tasks and job counts of {app}
