@@ -9,6 +9,7 @@ pub(crate) mod deployer;
 mod drains;
 pub(crate) mod garbage;
 pub(crate) mod leader;
+mod logins;
 pub(crate) mod migration;
 mod previews;
 mod resources;

@@ -17,6 +17,7 @@ pub(crate) mod ids;
 pub(crate) mod index;
 pub(crate) mod inputs;
 pub(crate) mod jobs;
+pub(crate) mod logins;
 pub(crate) mod lookup;
 pub(crate) mod permissions;
 pub(crate) mod previews;

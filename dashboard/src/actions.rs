@@ -66,6 +66,7 @@ pub(crate) const TABLE: &[Action] = &[
     action("/apps/:app/config/reveal", AppDeploy, |request, form, _| config::reveal(request, form)),
     action("/apps/:app/config/unset", AppDeploy, |request, form, _| config::unset(request, form)),
     action("/apps/:app/domains/add", AppAdmin, |request, form, _| app::add_domain(request, form)),
+    action("/apps/:app/domains/:type/:route/login", AppAdmin, |request, form, _| app::set_login(request, form)),
     action("/apps/:app/domains/:type/:route/remove", AppAdmin, |request, form, _| app::remove_domain(request, form)),
     action("/apps/:app/databases/add", AppAdmin, data::add),
     action("/apps/:app/databases/:resource/remove", AppAdmin, |request, form, _| data::remove(request, form)),

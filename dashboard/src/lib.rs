@@ -12,7 +12,8 @@
 //!
 //! Invariant: the dashboard has no credential and no stored state. The API authorizes every request, and roles only hide what it
 //! would refuse.
-//! Invariant: every POST passes `core::security` first, and no GET changes anything, except for the OpenID provider's redirect.
+//! Invariant: every POST passes `core::security` first, and no GET changes anything, except for the redirects of
+//! the OpenID provider and of an app's login.
 //! Invariant: templates escape all values, and no page has an inline script or style.
 #![forbid(unsafe_code)]
 

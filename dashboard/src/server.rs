@@ -22,7 +22,7 @@ use crate::live::{self, Streams};
 use crate::render::{error_data, render};
 use crate::reply::{self, HTML, Progress};
 use crate::request::{Request, cookie};
-use crate::sign_in::SignIn;
+use crate::sign_in::{SignIn, sign_in_to_app};
 use crate::{actions, assets, logs, pages};
 
 /// The time for which a request waits for a controller that is being replaced.
@@ -142,6 +142,15 @@ impl Dashboard {
             }
             Err(error) => return send_error(call, exchange, &error, None),
         };
+        if call.path() == types::login::DASHBOARD_PATH {
+            return match sign_in_to_app(&request) {
+                Ok(url) => {
+                    reply::redirect(exchange, &url);
+                    Ok(())
+                }
+                Err(error) => send_error(call, exchange, &error, Some(&request)),
+            };
+        }
         match page.ok_or_else(no_such_page).and_then(|page| page.render(&request)) {
             Ok(html) => reply::send(call, exchange, 200, HTML, &html),
             Err(error) => send_error(call, exchange, &error, Some(&request))?,

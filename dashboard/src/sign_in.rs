@@ -20,7 +20,7 @@ use crate::core::security::{self, OIDC_COOKIE, SESSION_COOKIE, SIGN_IN_COOKIE, d
 use crate::core::throttle::Throttle;
 use crate::render::{error_data, render};
 use crate::reply::{self, HTML, Outcome};
-use crate::request::{FIRST_CALL_TIMEOUT, address, client, cookie};
+use crate::request::{FIRST_CALL_TIMEOUT, Request, address, client, cookie};
 
 /// The time for which a sign-in form can stay open, and the time at the OpenID provider, in seconds.
 const FORM_AGE_S: u64 = 86_400;
@@ -172,6 +172,14 @@ pub(crate) fn passkey_response(call: &Call, form: &Form) -> Result<PasskeyRespon
     let credential = serde_json::from_str(form.raw("credential"));
     let credential = credential.map_err(|_| ApiError::invalid("credential", "is missing: passkeys need JavaScript"))?;
     Ok(PasskeyResponse { state: form.raw("state").to_owned(), credential, client: client(call) })
+}
+
+/// The URL at which the browser gets its cookie for the app that has sent it here.
+pub(crate) fn sign_in_to_app(request: &Request<'_>) -> Result<String, ApiError> {
+    let url = data_encoding::BASE64URL_NOPAD.decode(request.query("url").as_bytes()).unwrap_or_default();
+    let url = String::from_utf8(url).unwrap_or_default();
+    let new = endpoints::NewAppLogin { url, nonce_digest: request.query("nonce").to_owned() };
+    Ok(request.api.call(&endpoints::APP_LOGIN_CREATE, &[], &new)?.0)
 }
 
 fn keep_session(exchange: &mut Exchange<'_>, created: &CreatedSession) {

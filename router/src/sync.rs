@@ -18,7 +18,7 @@ use api::objects::ROUTES;
 use api::router::{TIMEOUTS, TIMEOUTS_ROW};
 use os::signal::Shutdown;
 use os::text::chain;
-use router_core::{Change, Instance, Progress};
+use router_core::{Change, Instance, Logins, Progress};
 use stdx::Instant;
 use store_client::table::{Row, RowChange, TableEvent};
 use store_client::{LeaseId, LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
@@ -65,7 +65,7 @@ impl Follower {
 type Follow = fn(&Follower);
 
 /// The watch threads, with their names.
-const TABLES: [(&str, Follow); 8] = [
+const TABLES: [(&str, Follow); 9] = [
     ("routes", follow_routes),
     ("instances", follow_instances),
     ("formations", follow_wanted),
@@ -74,6 +74,7 @@ const TABLES: [(&str, Follow); 8] = [
     ("timeouts", follow_timeouts),
     ("blocked", follow_blocked),
     ("readiness", follow_readiness),
+    ("logins", follow_logins),
 ];
 
 /// Watches the store in the run directory, and starts accepting clients once all tables are loaded.
@@ -145,6 +146,18 @@ fn follow_readiness(follower: &Follower) {
         follower
             .engine
             .apply(vec![Change::Ready(follower.host.as_ref().is_some_and(|host| live.contains_key(host.as_str())))]);
+        follower.listed();
+    }
+}
+
+fn follow_logins(follower: &Follower) {
+    let mut rows = BTreeMap::new();
+    for event in api::dashboard::LOGINS.watch(&follower.store, &[], &follower.shutdown) {
+        event.apply(&mut rows);
+        let mut entropy = [0; 32];
+        os::entropy::fill(&mut entropy);
+        let logins = Logins::new(rows.values().map(|row| row.value.clone()), entropy);
+        follower.engine.apply(vec![Change::Logins(Arc::new(logins))]);
         follower.listed();
     }
 }

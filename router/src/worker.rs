@@ -331,6 +331,10 @@ impl Worker {
             let there: Vec<usize> = there.map(|(index, _)| index).collect();
             self.deliver(&there, &Event::Leave { by });
         }
+        if due.has_new_logins {
+            let lost = self.downs.iter().filter(|(_, down)| down.session.has_lost_login());
+            self.deliver(&Vec::from_iter(lost.map(|(index, _)| index)), &Event::LoginEnded);
+        }
         self.deliver(&due.awaited, &Event::Retry);
     }
 

@@ -91,6 +91,9 @@ struct Settings {
     /// Require a password, which is generated and shown once; =off removes it
     #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = units::switch)]
     password: Option<bool>,
+    /// Admit only users and tokens with a role for the app
+    #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = units::switch)]
+    login: Option<bool>,
     /// Run the cron entries of app.json in previews
     #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = units::switch)]
     cron: Option<bool>,
@@ -194,6 +197,7 @@ fn change(app: &App, settings: Settings) -> PreviewSettingsChange {
         lifetime,
         domain,
         password,
+        login,
         cron,
         alerts,
     } = settings;
@@ -211,6 +215,7 @@ fn change(app: &App, settings: Settings) -> PreviewSettingsChange {
         lifetime_s: lifetime,
         domain,
         password,
+        login,
         cron,
         alerts,
     }
@@ -235,8 +240,8 @@ fn warn(context: &Context, controller: &Client, app: &App, all: &endpoints::Prev
             app.name
         ));
     }
-    if settings.source.is_some() && settings.password_sha256.is_none() {
-        term::note("warning: previews with forked data are public; --password protects them");
+    if settings.source.is_some() && settings.password_sha256.is_none() && !settings.login {
+        term::note("warning: previews with forked data are public; --password protects them, and so does --login");
     }
     if !all.previews.is_empty() {
         term::note("existing previews keep their variables, data and host names");
@@ -296,6 +301,7 @@ fn show_settings(settings: &PreviewSettings, all: &endpoints::Previews) {
         ("Limits", limits),
         ("Domain", settings.domain.clone()),
         ("Password", password),
+        ("Login", on_or_off(settings.login)),
         ("Cron", on_or_off(settings.cron)),
         ("Alerts", on_or_off(settings.alerts)),
     ];

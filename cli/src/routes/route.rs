@@ -202,10 +202,29 @@ pub(crate) fn routes(context: &Context, args: Routes) -> Result<()> {
     if route.certificate.is_some() && front.https_port.is_none() {
         term::note("the routers of this cluster have no port for HTTPS: see `slipway init --https-port`");
     }
+    warn_about_login(&controller, &app, &route)?;
     if context.format == Format::Json {
         return term::json(&route);
     }
     term::out(&format!("{done} {} -> {}", route_url(&front, &route), route.service));
+    Ok(())
+}
+
+/// Names the routes that lead past a login, and a certificate that it lacks.
+fn warn_about_login(controller: &Client, app: &App, route: &Route) -> Result<()> {
+    let all = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?;
+    let (closed, open): (Vec<_>, Vec<_>) =
+        all.iter().filter(|other| other.service == route.service).partition(|other| other.policy.login);
+    // A login on a path is meant to leave the rest of its domain open.
+    let is_meant = |open: &Route| closed.iter().any(|other| other.domain == open.domain && other.path != "/");
+    for other in open.into_iter().filter(|other| !closed.is_empty() && !is_meant(other)) {
+        term::note(&format!("warning: {other} leads to {} without a login", route.service));
+    }
+    let has_certificate =
+        |other: &Route| other.domain == route.domain && (other.certificate.is_some() || other.certificate_of.is_some());
+    if route.policy.login && !types::route::is_localhost(&route.domain) && !all.iter().any(has_certificate) {
+        term::note(&format!("a login needs HTTPS, and {} has no certificate of its own yet", route.domain));
+    }
     Ok(())
 }
 
@@ -225,7 +244,8 @@ fn list(context: &Context, front: &PublicAddress, routes: &[Route]) -> Result<()
         // A path uses the certificate of its domain.
         let of_domain = routes.iter().filter(|other| other.kind == route.kind && other.domain == route.domain);
         let certificate = of_domain.filter_map(|other| other.certificate.as_ref()).map(|one| validity(one, now)).next();
-        let closed = if route.policy.maintenance { " (maintenance)" } else { "" };
+        let marks = [(route.policy.maintenance, " (maintenance)"), (route.policy.login, " (login)")];
+        let closed = String::from_iter(marks.into_iter().filter_map(|(is_on, mark)| is_on.then_some(mark)));
         let mut row = vec![route_url(front, route), format!("{}{closed}", route.service), route.id.to_string()];
         row.extend(has_certificates.then(|| certificate.unwrap_or_else(|| "-".to_owned())));
         row

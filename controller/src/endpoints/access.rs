@@ -3,6 +3,7 @@
 //! The controller has two sockets. Callers on the internal one are a host's root or a system app, which may act for the holder of an
 //! SSH key. Callers on the external one come from a network and authenticate with a token or a session.
 
+mod app_logins;
 pub(crate) mod audit;
 mod bearer;
 mod delegation;

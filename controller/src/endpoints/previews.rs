@@ -23,6 +23,7 @@ use crate::endpoints::apps::change_app;
 use crate::endpoints::routes::certificates;
 use crate::records::change::Change;
 use crate::records::ids::digest;
+use crate::records::logins;
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{connections, permissions, previews, routes};
@@ -115,6 +116,9 @@ pub(crate) fn set(controller: &Controller, call: &Call, change: &PreviewSettings
     let parent = change_app(controller, call, |parent| {
         check_ordinary(parent, "have previews")?;
         changes::check_hosts(controller)?;
+        if change.login == Some(true) {
+            logins::check_hosts(&controller.store)?;
+        }
         let old = parent.previews.as_deref().cloned().unwrap_or_default();
         let change = change.clone();
         let domain = change.domain.map(|domain| if domain.is_empty() { Ok(domain) } else { validate::domain(&domain) });
@@ -133,6 +137,7 @@ pub(crate) fn set(controller: &Controller, call: &Call, change: &PreviewSettings
             lifetime_s: change.lifetime_s.unwrap_or(old.lifetime_s),
             domain: domain.transpose()?.unwrap_or(old.domain),
             password_sha256: change.password.map_or(old.password_sha256, |_| password.as_deref().map(digest)),
+            login: change.login.unwrap_or(old.login),
             cron: change.cron.unwrap_or(old.cron),
             alerts: change.alerts.unwrap_or(old.alerts),
         };
@@ -200,12 +205,12 @@ fn follow(controller: &Controller, parent: &App, app: &App) -> Result<Change, Ap
         return Ok(Change::new());
     }
     let mut change = Change::new();
-    if settings.password_sha256 != preview.settings.password_sha256 {
+    if (&settings.password_sha256, settings.login) != (&preview.settings.password_sha256, preview.settings.login) {
         for route in routes::of_app(&controller.store, &app)?.into_iter().filter(|route| route.kind == RouteKind::Http)
         {
             let model = preview.model.as_ref().map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
             let model = model.as_ref().map_or(&parent, |row| &row.value);
-            change = routes::put(change, &app, &route::with_password(controller, route, model, &settings)?);
+            change = routes::put(change, &app, &route::with_access(controller, route, model, &settings)?);
         }
     }
     Ok(previews::put(change, &previews::with(app, Preview { settings, ..preview })))

@@ -78,6 +78,17 @@ fn check_any_host(call: &Call, route: &Route) -> Result<(), ApiError> {
     }
 }
 
+fn check_login(controller: &Controller, app: &App, route: &Route) -> Result<(), ApiError> {
+    if app.is_system() || app.datastore().is_some() {
+        return Err(ApiError::invalid("policy.login", "does not apply to the platform's own apps"));
+    }
+    // The dashboard would sign a cookie for any host name, also for one that leads to a stranger's server.
+    if route.domain == ANY_HOST {
+        return Err(ApiError::invalid("policy.login", "needs a route with a domain"));
+    }
+    crate::records::logins::check_hosts(&controller.store)
+}
+
 /// Give a route all that can be changed of it, and write it.
 fn settle(
     controller: &Controller,
@@ -109,6 +120,9 @@ fn settle(
         return Err(flynn::not_supported("an HTTP route on another port", "a TCP route has a port of its own"));
     }
     route.policy.check(route.kind)?;
+    if route.policy.login {
+        check_login(controller, app, &route)?;
+    }
     if route.policy.weights.len() > WEIGHTS_MAX {
         return Err(ApiError::invalid("policy.weights", &format!("may name at most {WEIGHTS_MAX} services")));
     }

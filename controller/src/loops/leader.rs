@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::cell::{LEADERS, Leader};
 use store_client::{Election, Term};
 
-use super::{blocked, datastores, drains, garbage, migration, previews, resources, standbys, trash};
+use super::{blocked, datastores, drains, garbage, logins, migration, previews, resources, standbys, trash};
 use crate::limits::LEADER_TTL;
 use crate::records::cluster::leader::LEADER;
 use crate::records::state::Controller;
@@ -62,6 +62,7 @@ fn start(controller: &Controller, term: &Term) -> std::io::Result<Leading> {
         ("promotions", standbys::promote),
         ("standbys", standbys::tend),
         ("blocked", blocked::run),
+        ("logins", logins::run),
     ];
     for (name, run) in loops {
         let controller = Arc::clone(&controller);

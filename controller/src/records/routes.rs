@@ -16,9 +16,9 @@ use types::route::{Policy, Route};
 use types::{ApiError, RouteId, ServiceName};
 
 use crate::records::change::{Change, json, now_text};
-use crate::records::index;
 use crate::records::jobs::template::service_name;
 use crate::records::state::Controller;
+use crate::records::{index, logins};
 
 /// The prefix of the reference to a route's app.
 pub(crate) const PARENT: &str = types::route::APP_PARENT;
@@ -103,6 +103,7 @@ pub(crate) fn put(change: Change, app: &App, route: &Route) -> Change {
     let change = change
         .with(|txn| ROUTES.put_in(txn, &[route.id.as_str()], &Route { certificate: None, ..route.clone() }))
         .with(|txn| ROUTE_NAMES.put_in(txn, &[&name_key(route)], &route.id));
+    let change = if route.policy.login { logins::put_app(change, app) } else { change };
     announce(change, app, route)
 }
 

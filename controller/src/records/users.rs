@@ -15,6 +15,7 @@ use types::{ApiError, Code, UserId};
 use crate::limits::{LAPSE_DAYS, USER_NAME_CHARS_MAX, USERS_MAX};
 use crate::records::change::{Change, json, now_text};
 use crate::records::ids::digest;
+use crate::records::logins;
 
 /// Whether a text can name a user. It must be one word of a command, a path and a header, and differ from `current`.
 pub(crate) fn is_name(name: &str) -> bool {
@@ -85,6 +86,7 @@ pub(crate) fn put(change: Change, old: Option<&UserRecord>, user: &UserRecord) -
         let txn = stale.map(|key| USER_KEYS.key(&[&key])).chain(replaced).fold(txn, |txn, key| txn.delete(&key));
         keys(user).fold(USERS.put_in(txn, &[id], user), |txn, key| USER_KEYS.put_in(txn, &[&key], &user.id))
     });
+    let change = if user.removed_at.is_some() { logins::remove_user(change, &user.id) } else { change };
     let kind = if user.removed_at.is_some() { "user_deletion" } else { "user" };
     change.tell(None, kind, id, json(&serde_json::json!({ "id": id, "name": user.name, "roles": user.roles })))
 }

@@ -143,6 +143,16 @@ pub(super) fn add_domain(request: &Request<'_>, form: &Form) -> Result<Outcome, 
     Ok(Outcome::Done(format!("Added {}", route.to_string().trim_end_matches('/'))))
 }
 
+pub(super) fn set_login(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let params = [0, 1, 2].map(|index| request.param(index));
+    let mut route = request.api.call(&endpoints::ROUTE, &params, &())?;
+    route.policy.login = form.switch("login").unwrap_or(route.policy.login);
+    route.policy.login_exempt = if route.policy.login { form.list("exempt") } else { Vec::new() };
+    let route = request.api.call(&endpoints::ROUTE_UPDATE, &params, &NewRoute::from(&route))?;
+    let state = if route.policy.login { "needs a login" } else { "is open to everybody" };
+    Ok(Outcome::Done(format!("{} {state}", route.to_string().trim_end_matches('/'))))
+}
+
 pub(super) fn remove_domain(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
     let params = [0, 1, 2].map(|index| request.param(index));
     let name = request.api.call(&endpoints::ROUTE, &params, &())?.to_string();

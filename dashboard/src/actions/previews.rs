@@ -27,6 +27,7 @@ pub(super) fn turn_on(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
         lifetime_s: form.seconds("lifetime")?,
         domain: text("domain"),
         password: form.switch("password"),
+        login: form.switch("login"),
         cron: form.switch("cron"),
         alerts: form.switch("alerts"),
     };

@@ -22,6 +22,7 @@ const STORE: [(&str, Permissions); 3] = [
                 "cell/",
                 "discovery/wanted/",
                 "discovery/blocked/",
+                "discovery/logins/",
                 "discovery/shares/",
                 "discovery/services/",
                 "discovery/timeouts/",

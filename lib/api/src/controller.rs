@@ -102,8 +102,9 @@ pub use storage::{NewAppVolume, NewVolumeMove, StandbySettings, Storage};
 pub use summaries::{AppState, AppSummaries, AppSummary, DeploymentSummary, HostSummary, Invitation};
 pub use trash::{NewUndelete, TrashPart, Undeleted};
 pub use users::{
-    Assignment, DeviceApproval, DeviceSignIn, Holdings, InvitationLink, NewUser, Passkey, PasskeyChallenge,
-    PasskeyResponse, PasskeyStart, RevokedToken, RoleChange, User, UserDetail, UserInvitation, UserRole, user_code,
+    Assignment, DeviceApproval, DeviceSignIn, Holdings, InvitationLink, NewAppLogin, NewUser, Passkey,
+    PasskeyChallenge, PasskeyResponse, PasskeyStart, RevokedToken, RoleChange, User, UserDetail, UserInvitation,
+    UserRole, user_code,
 };
 
 /// The name of the service and of its socket directory.
@@ -742,6 +743,8 @@ endpoints! {
     PASSKEY_DELETE: delete "/passkeys/:passkey", Needs::Some(Role::AppRead), () => Deleted;
     /// Approve a login of the CLI, which can then fetch a token within ten minutes. The caller must be a user's browser.
     DEVICE_APPROVE: post "/login-approvals", Needs::Some(Role::AppRead), DeviceApproval => ();
+    /// Get the URL at which a browser passes the login in front of an app. The caller must be a session.
+    APP_LOGIN_CREATE: post "/app-logins", Needs::Some(Role::AppRead), NewAppLogin => crate::keyring::Confidential;
     /// Get the token of an approved login, once; null until it is approved.
     SIGN_IN_DEVICE: post "/sign-in/device", Needs::Nothing, DeviceSignIn => Option<MadeToken>;
     /// Get the challenge for a sign-in with a passkey, or for the first passkey of an invitation.

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use store_client::table::{SmallTable, Table};
 use types::access::Grant;
+pub use types::route::is_localhost;
 
 use crate::controller::sessions::{OidcSettings, Session};
 
@@ -38,6 +39,9 @@ pub const SESSIONS: SmallTable<SessionRecord> = SmallTable::new("objects/session
 
 /// The OpenID Connect settings: one row, [`crate::objects::LATEST`].
 pub const OIDC: Table<OidcRecord> = Table::new("objects/oidc/");
+
+/// The input of routers for the login in front of apps: `dashboard`, `apps/APP`, and `credentials/USER/ID`.
+pub const LOGINS: Table<types::login::LoginRow> = Table::new("discovery/logins/");
 
 /// The owner for which the client secret is sealed.
 pub const OIDC_OWNER: &str = "oidc";
@@ -91,26 +95,4 @@ pub struct OidcRecord {
     /// The number of changes that may have taken a role from somebody.
     #[serde(default)]
     pub revocations: u64,
-}
-
-/// Whether a host name, with or without a port, always means the browser's own machine.
-#[must_use]
-pub fn is_localhost(host: &str) -> bool {
-    let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
-    matches!(name, "localhost" | "127.0.0.1" | "[::1]") || name.ends_with(".localhost")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn localhost_is_a_whole_label() {
-        for host in ["localhost", "localhost:3000", "dashboard.slipway.localhost:8080", "127.0.0.1:1", "[::1]"] {
-            assert!(is_localhost(host), "{host}");
-        }
-        for host in ["", "notlocalhost", "localhost.example.com", "127.0.0.1.example.com", "localhost:x@example.com"] {
-            assert!(!is_localhost(host), "{host}");
-        }
-    }
 }

@@ -21,6 +21,7 @@ pub mod condition;
 pub mod dotenv;
 pub mod git_url;
 pub mod host_loss;
+pub mod login;
 pub mod manifest;
 pub mod operation;
 pub mod preview;

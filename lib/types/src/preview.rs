@@ -41,6 +41,8 @@ pub struct PreviewSettings {
     pub domain: String,
     /// The digest of the generated password that the previews' routes require.
     pub password_sha256: Option<String>,
+    /// Whether the previews' routes require a login.
+    pub login: bool,
     /// Whether the `cron` entries of `app.json` become tasks.
     pub cron: bool,
     /// Whether the alert destinations of the app and of the cluster receive the alerts of previews.
@@ -61,6 +63,7 @@ impl Default for PreviewSettings {
             lifetime_s: 7 * 24 * 3_600,
             domain: String::new(),
             password_sha256: None,
+            login: false,
             cron: false,
             alerts: false,
         }

@@ -28,6 +28,9 @@ const PAGES_BYTES_MAX: usize = 64 * 1024;
 /// The longest timeout that a route may set: one day.
 const TIMEOUT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 
+/// The paths that a login can exempt. Each request is compared with all of them.
+const EXEMPT_PATHS_MAX: usize = 20;
+
 /// Backends that one request may try.
 const ATTEMPTS_MAX: u8 = 10;
 
@@ -280,6 +283,12 @@ pub struct Policy {
     /// unsalted, so the password must be long and random. The app does not get the `Authorization` header.
     #[serde(skip_serializing_if = "is_usual")]
     pub password_sha256: Option<String>,
+    /// Whether only users and tokens with a role for the app are admitted. The app gets their name in `X-Slipway-User`.
+    #[serde(skip_serializing_if = "is_usual")]
+    pub login: bool,
+    /// The paths that need no login, each with the paths below it.
+    #[serde(skip_serializing_if = "is_usual")]
+    pub login_exempt: Vec<String>,
     /// Custom HTML error pages, by error code (`maintenance`) or status (`503`).
     #[serde(skip_serializing_if = "is_usual")]
     pub pages: Map,
@@ -331,6 +340,7 @@ impl Policy {
             ("compress", self.compress),
             ("pages", !self.pages.is_empty()),
             ("password_sha256", self.password_sha256.is_some()),
+            ("login", self.login),
         ];
         if let Some((field, _)) = of_http.iter().find(|(_, is_set)| *is_set && kind == RouteKind::Tcp) {
             return invalid(field, "applies only to HTTP routes");
@@ -343,6 +353,9 @@ impl Policy {
         }
         if let Some(error) = self.password_sha256.as_deref().and_then(|digest| crate::Digest::parse(digest).err()) {
             return invalid("password_sha256", &format!("is not a digest: {}", error.rule));
+        }
+        if let Some(rule) = self.broken_login_rule() {
+            return invalid("login_exempt", &rule);
         }
         if self.burst.is_some() && self.rate.is_none() {
             return invalid("burst", "needs a rate");
@@ -360,6 +373,18 @@ impl Policy {
         headers
             .into_iter()
             .try_for_each(|(field, headers)| broken_rule(headers).map_or(Ok(()), |rule| invalid(field, &rule)))
+    }
+
+    fn broken_login_rule(&self) -> Option<String> {
+        let is_valid = |path: &&String| crate::login::is_plain_path(path) && *path != "/" && !path.contains('*');
+        if !self.login && !self.login_exempt.is_empty() {
+            Some("needs a login".into())
+        } else if self.login_exempt.len() > EXEMPT_PATHS_MAX {
+            Some(format!("may have at most {EXEMPT_PATHS_MAX} paths"))
+        } else {
+            let path = self.login_exempt.iter().find(|path| !is_valid(path))?;
+            Some(format!("cannot have {path:?}: write a path like /webhooks, without wildcards or escapes"))
+        }
     }
 }
 
@@ -442,9 +467,26 @@ pub fn http_url(http_port: u16, domain: &str) -> String {
     if http_port == 80 { alloc::format!("http://{domain}") } else { alloc::format!("http://{domain}:{http_port}") }
 }
 
+/// Whether a host name, with or without a port, always means the browser's own machine.
+#[must_use]
+pub fn is_localhost(host: &str) -> bool {
+    let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
+    matches!(name, "localhost" | "127.0.0.1" | "[::1]") || name.ends_with(".localhost")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn localhost_is_a_whole_label() {
+        for host in ["localhost", "localhost:3000", "dashboard.slipway.localhost:8080", "127.0.0.1:1", "[::1]"] {
+            assert!(is_localhost(host), "{host}");
+        }
+        for host in ["", "notlocalhost", "localhost.example.com", "127.0.0.1.example.com", "localhost:x@example.com"] {
+            assert!(!is_localhost(host), "{host}");
+        }
+    }
 
     #[test]
     fn policy_is_refused_with_the_field_that_is_wrong() {
@@ -459,6 +501,10 @@ mod tests {
             (RouteKind::Http, r#"{"response_headers": {"a": "b\r\nc: d"}}"#, "response_headers"),
             (RouteKind::Tcp, r#"{"proxy_protocol": 3}"#, "proxy_protocol"),
             (RouteKind::Tcp, r#"{"compress": true}"#, "compress"),
+            (RouteKind::Tcp, r#"{"login": true}"#, "login"),
+            (RouteKind::Http, r#"{"login_exempt": ["/up"]}"#, "login_exempt"),
+            (RouteKind::Http, r#"{"login": true, "login_exempt": ["/api/*"]}"#, "login_exempt"),
+            (RouteKind::Http, r#"{"login": true, "login_exempt": [""]}"#, "login_exempt"),
         ] {
             assert!(check(kind, text).unwrap_err().message.contains(&format!("policy.{field}")), "{text}");
         }

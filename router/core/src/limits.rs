@@ -178,3 +178,12 @@ const _: () = {
     assert!(COPY_BYTES_MAX <= OUTPUT_BYTES_MAX / 2, "a copied run must fit behind a head");
     assert!(Limits::STANDARD.head_bytes_max >= BUFFER_BYTES, "a buffer must not refuse a legal head");
 };
+
+/// The cookies and tokens that a worker remembers as verified. It forgets all of them when it has more.
+pub(crate) const VERIFIED_MAX: usize = 4_096;
+
+/// The time for which a browser keeps the nonce of a login that it has begun, in seconds.
+pub(crate) const NONCE_AGE_S: u64 = 3_600;
+
+/// The longest path and query to which a login returns. It passes through the URLs of the dashboard and of its provider.
+pub(crate) const RETURN_BYTES_MAX: usize = 1_500;

@@ -50,9 +50,12 @@ impl Mirror {
                 let old = core::mem::replace(&mut self.shares, shares.clone());
                 old != self.shares
             }
-            Change::Seen(_) | Change::Leaders(_) | Change::Challenges(_) | Change::Blocked(_) | Change::Ready(_) => {
-                true
-            }
+            Change::Seen(_)
+            | Change::Leaders(_)
+            | Change::Challenges(_)
+            | Change::Blocked(_)
+            | Change::Ready(_)
+            | Change::Logins(_) => true,
         }
     }
 

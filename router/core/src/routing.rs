@@ -10,11 +10,12 @@ use core::time::Duration;
 
 use stdx::{Instant, Rng};
 use types::app::Share;
+use types::login::RETURN_PATH;
 use types::route::Route;
 use types::{ReleaseId, RouteId, ServiceName};
 
 use crate::queue::Queue;
-use crate::{Backend, BackendId, BackendState, Balance, Entry, Guard, Load, Record, Table};
+use crate::{Backend, BackendId, BackendState, Balance, Entry, Guard, Load, Logins, Record, Table};
 
 /// Path prefix of ACME http-01 challenges (RFC 8555 8.3).
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
@@ -72,6 +73,8 @@ pub enum Change {
     Blocked(BTreeSet<ServiceName>),
     /// Whether this router's host takes visitors.
     Ready(bool),
+    /// All that is needed to check logins.
+    Logins(Arc<Logins>),
 }
 
 impl Change {
@@ -105,6 +108,8 @@ pub enum Found {
     Challenge(String),
     /// The response to a readiness check.
     Ready(bool),
+    /// The last step of a login, on the host of this route.
+    Login(Rc<Entry>),
     /// The path has a `..` segment, and the host of this route also has path routes.
     DotSegment(Rc<Entry>),
     /// No route matches.
@@ -164,6 +169,8 @@ pub struct Due {
     pub leaving: Vec<(BackendId, Duration)>,
     /// Sessions whose queued requests may now have a backend.
     pub awaited: Vec<usize>,
+    /// Whether logins have changed. Sessions that have lost theirs must be told.
+    pub has_new_logins: bool,
 }
 
 /// How a connection attempt or a request at a backend ended.
@@ -242,6 +249,10 @@ impl RoutingState {
                 self.blocked = services;
             }
             Change::Ready(is_ready) => self.is_ready = is_ready,
+            Change::Logins(logins) => {
+                self.table.logins.borrow_mut().replace(logins);
+                due.has_new_logins = true;
+            }
             Change::Seen(revision) => self.seen = self.seen.max(revision),
         }
     }
@@ -251,6 +262,9 @@ impl RoutingState {
     pub fn find(&self, wanted: RouteQuery<'_>) -> Found {
         let entry = match wanted {
             RouteQuery::Url { path: READINESS, .. } => return Found::Ready(self.is_ready),
+            RouteQuery::Url { host, path: RETURN_PATH } => {
+                return self.table.find(host, "/").cloned().map_or(Found::Nothing, Found::Login);
+            }
             RouteQuery::Url { host, path } => {
                 match path.strip_prefix(CHALLENGES).and_then(|token| self.challenges.get(token)) {
                     Some(proof) => return Found::Challenge(proof.clone()),

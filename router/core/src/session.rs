@@ -8,6 +8,7 @@ mod exchange;
 mod frames;
 mod gzip;
 mod hold;
+mod login;
 mod policy;
 mod record;
 mod rewrite;
@@ -526,6 +527,11 @@ impl Machine for Session {
             }
             Event::TurnAway => self.turned_away = true,
             Event::Shed => self.shed(now, effects),
+            Event::LoginEnded if self.has_lost_login() => {
+                self.explain("the user's access has ended");
+                self.abort(now, 401, Fault::Login(login::Denial::Anonymous).code(), effects);
+            }
+            Event::LoginEnded => {}
         }
         self.advance(now, effects);
         self.check_invariants();

@@ -14,6 +14,7 @@ use types::traffic::Tally;
 use types::{RouteId, ServiceName};
 
 use crate::Guard;
+use crate::logins::Verifier;
 
 /// The routes of one worker. Lookup cost depends on the number of labels in the host, not of routes.
 #[derive(Debug, Default)]
@@ -22,6 +23,7 @@ pub struct Table {
     /// By [`key`], the longest path first.
     places: HashTable<(String, Vec<Rc<Entry>>)>,
     compressors: Rc<()>,
+    pub(crate) logins: Rc<RefCell<Verifier>>,
 }
 
 /// A route in one worker. A request keeps the entry that it started with.
@@ -32,6 +34,8 @@ pub struct Entry {
     pub tally: Rc<RefCell<Tally>>,
     /// Each response of this worker that is being compressed has a weak reference to it.
     pub(crate) compressors: Rc<()>,
+    /// The logins of this worker, which all its routes share.
+    pub(crate) logins: Rc<RefCell<Verifier>>,
 }
 
 impl Entry {
@@ -59,7 +63,8 @@ impl Table {
         let (id, key) = (guard.route.id.clone(), key(&guard.route));
         let tally = self.routes.get(&id).map(|old| Rc::clone(&old.tally)).unwrap_or_default();
         self.remove(&id);
-        let entry = Rc::new(Entry { guard, tally, compressors: Rc::clone(&self.compressors) });
+        let entry =
+            Rc::new(Entry { guard, tally, compressors: Rc::clone(&self.compressors), logins: Rc::clone(&self.logins) });
         let place = self.places.entry(hash(&key), |(other, _)| *other == key, |(other, _)| hash(other));
         let (_, entries) = place.or_insert((key, Vec::new())).into_mut();
         entries.push(Rc::clone(&entry));

@@ -19,10 +19,11 @@ enum Unit {
     Seconds,
     Millis,
     Text,
+    List,
 }
 
 /// Each key with its field and value syntax. A key that ends with a dot is followed by a name.
-const KEYS: [(&str, &str, Unit); 25] = [
+const KEYS: [(&str, &str, Unit); 27] = [
     ("https_only", "https_only", Unit::Switch),
     ("hsts", "hsts_s", Unit::Seconds),
     ("h2c", "h2c", Unit::Switch),
@@ -45,6 +46,8 @@ const KEYS: [(&str, &str, Unit); 25] = [
     ("compress", "compress", Unit::Switch),
     ("maintenance", "maintenance", Unit::Switch),
     ("password_sha256", "password_sha256", Unit::Text),
+    ("login", "login", Unit::Switch),
+    ("login_exempt", "login_exempt", Unit::List),
     ("pages.", "pages", Unit::Text),
     ("log", "log_percent", Unit::Percent),
     ("log_json", "log_json", Unit::Switch),
@@ -65,6 +68,7 @@ impl Unit {
                     text.strip_prefix('@').map(|file| crate::support::input::setting(Path::new(file))).transpose()?;
                 return Ok(file.as_deref().map_or(text, str::trim_end).into());
             }
+            Unit::List => return Ok(text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()),
             Unit::Count => return number(text, "a number"),
             Unit::Percent => return number(text.trim_end_matches('%'), "a percentage like 10%"),
             Unit::Switch => units::switch(text).map(Value::from),
@@ -85,6 +89,7 @@ impl Unit {
             Unit::Seconds => time(number.saturating_mul(1_000)),
             Unit::Millis => time(number),
             Unit::Text => printable(value.as_str().unwrap_or_default(), SHOWN_CHARS),
+            Unit::List => Vec::from_iter(value.as_array().into_iter().flatten().filter_map(Value::as_str)).join(","),
         }
     }
 }
@@ -143,7 +148,8 @@ mod tests {
         let typed = "https_only=on hsts=365d h2c=on proxy_protocol=2 weights.blog-next=10% body=10M rate=5 burst=9 \
             concurrency=7 attempts=2 breaker=3 connect_timeout=500ms response_timeout=20s idle_timeout=5m \
             stream_timeout=1h queue_timeout=2m \
-            request_headers.X-A=b=c response_headers.Server= compress=on maintenance=on pages.503=sorry log=1% log_json=on";
+            request_headers.X-A=b=c response_headers.Server= compress=on maintenance=on login=on login_exempt=/up,/hooks \
+            pages.503=sorry log=1% log_json=on";
         let typed: Vec<String> = typed.split(' ').map(str::to_owned).collect();
         let policy = apply(&Policy::default(), &typed).unwrap();
         assert_eq!((policy.hsts_s, policy.body_bytes), (Some(31_536_000), Some(10 << 20)));

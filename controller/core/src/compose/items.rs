@@ -133,9 +133,11 @@ impl Item {
     /// The phases in which it is unset and set. The route of a path needs that of its domain.
     fn phases(&self) -> (Phase, Phase) {
         match self {
-            // The app's URL must never be open without its password.
+            // The app's URL must never be open without its password or login.
             Item::Route(route)
-                if route.path.is_empty() && route.domain.is_empty() && route.policy.password_sha256.is_some() =>
+                if route.path.is_empty()
+                    && route.domain.is_empty()
+                    && (route.policy.password_sha256.is_some() || route.policy.login) =>
             {
                 (Phase::Withdraw, Phase::Prepare)
             }

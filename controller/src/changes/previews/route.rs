@@ -89,17 +89,20 @@ pub(super) fn draft(
         };
         preview.notes.push(format!("{host} has no certificate: {cause}; one for {wildcard} covers all later previews"));
     }
-    Ok((change, with_password(controller, route, parent, &preview.settings)?))
+    Ok((change, with_access(controller, route, parent, &preview.settings)?))
 }
 
-/// The route with its password. With a certificate, that is never asked for over plain HTTP.
-pub(crate) fn with_password(
+/// The route with its password and login. With a certificate, the password is never asked for over plain HTTP.
+pub(crate) fn with_access(
     controller: &Controller,
     mut route: Route,
     parent: &App,
     settings: &PreviewSettings,
 ) -> Result<Route, ApiError> {
-    route.policy.password_sha256 = password(controller, parent, settings)?;
+    (route.policy.password_sha256, route.policy.login) = access(controller, parent, settings)?;
+    if !route.policy.login {
+        route.policy.login_exempt.clear();
+    }
     let is_ordered = !route.skips_acme && acme::current(&controller.store)?.redirects(&route.domain);
     route.policy.https_only |= route.policy.password_sha256.is_some() && (route.certificate_of.is_some() || is_ordered);
     Ok(route)
@@ -117,13 +120,20 @@ pub(crate) fn protect(controller: &Controller, app: &App, new: &NewRoute) -> Res
         let policy = new.policy.get_or_insert_default();
         hide_from_robots(policy);
         let parent = controller.app(preview.parent.as_str())?.value;
-        policy.password_sha256 = policy.password_sha256.take().or(password(controller, &parent, &preview.settings)?);
+        let (password, login) = access(controller, &parent, &preview.settings)?;
+        policy.password_sha256 = policy.password_sha256.take().or(password);
+        policy.login |= login;
     }
     Ok(new)
 }
 
-/// The password of these settings, or else one that the parent requires.
-fn password(controller: &Controller, parent: &App, settings: &PreviewSettings) -> Result<Option<String>, ApiError> {
-    let parents = routes::of_app(&controller.store, parent)?.into_iter().find_map(|route| route.policy.password_sha256);
-    Ok(settings.password_sha256.clone().or(parents))
+/// The password and the login of these settings, or else those that the parent requires.
+fn access(
+    controller: &Controller,
+    parent: &App,
+    settings: &PreviewSettings,
+) -> Result<(Option<String>, bool), ApiError> {
+    let routes = routes::of_app(&controller.store, parent)?;
+    let password = routes.iter().find_map(|route| route.policy.password_sha256.clone());
+    Ok((settings.password_sha256.clone().or(password), settings.login || routes.iter().any(|route| route.policy.login)))
 }

@@ -15,7 +15,7 @@ use types::access::{Grant, Principal, Role};
 use types::{ApiError, Code, Fault};
 
 use super::delegation::{self, Reach};
-use super::{devices, holdings, keys, passkeys, tokens};
+use super::{app_logins, devices, holdings, keys, passkeys, tokens};
 use crate::limits::{INVITATION_LASTS_MS, USER_NAME_CHARS_MAX, USER_ROLES_MAX};
 use crate::records::change::{Change, now_text};
 use crate::records::cluster::hosts;
@@ -38,6 +38,7 @@ pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller
         .on(&endpoints::PASSKEY_DELETE, |c, call, ()| passkeys::delete(c, call))
         .on(&endpoints::SIGN_IN_PASSKEY_START, |c, _, body| passkeys::start(c, &body))
         .on(&endpoints::SIGN_IN_PASSKEY, |c, call, body| passkeys::sign_in(c, call, &body))
+        .on(&endpoints::APP_LOGIN_CREATE, |c, call, body| app_logins::create(c, call, &body))
         .on(&endpoints::DEVICE_APPROVE, |c, call, body| devices::approve(c, call, &body))
         .on(&endpoints::SIGN_IN_DEVICE, |c, call, body| devices::sign_in(c, call, &body))
 }

@@ -322,6 +322,7 @@ impl Items<'_> {
                     max,
                     idle_s,
                     lifetime_s,
+                    login,
                     cron,
                     alerts,
                 } = (**previews).clone();
@@ -334,6 +335,7 @@ impl Items<'_> {
                     max: Some(max),
                     idle_s: Some(idle_s),
                     lifetime_s: Some(lifetime_s),
+                    login: Some(login),
                     cron: Some(cron),
                     alerts: Some(alerts),
                     ..PreviewSettingsChange::default()

@@ -77,6 +77,8 @@ pub struct PreviewSettingsChange {
     pub domain: Option<String>,
     /// True generates a new password, and false removes it.
     pub password: Option<bool>,
+    /// Whether previews require a login.
+    pub login: Option<bool>,
     /// Whether the `cron` entries of `app.json` become tasks.
     pub cron: Option<bool>,
     /// Whether previews cause alerts.

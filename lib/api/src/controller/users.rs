@@ -87,6 +87,16 @@ pub struct NewUser {
     pub address: Option<String>,
 }
 
+/// A request to sign a browser in to an app. The router puts both values into its redirect to the dashboard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct NewAppLogin {
+    /// The URL that the browser asked for.
+    pub url: String,
+    /// The digest of the nonce that the browser got from the router.
+    pub nonce_digest: String,
+}
+
 /// An invitation of a user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UserInvitation {

@@ -811,6 +811,14 @@ faults! {
         PasswordRequired = "password_required", Unauthorized,
             "HTTP 401. The route's policy sets `password_sha256`, as previews with a password do.",
             ["send the password by basic authentication, with any user name"];
+        /// The route requires a login.
+        LoginRequired = "login_required", Unauthorized,
+            "HTTP 401. The route's policy sets `login`, and the request has no valid cookie or token.",
+            ["open the address in a browser that accepts cookies, or send a token as `Authorization: Bearer TOKEN`"];
+        /// The route's login does not admit the request.
+        LoginRefused = "login_refused", Forbidden,
+            "HTTP 403. The user or token has no role for the app, or a page of another site sent the request.",
+            ["ask an admin for a role: `slipway user grant NAME app-read`"];
         /// The client exceeded the route's rate limit.
         RouteRate = "route_rate", RateLimited,
             "HTTP 429. The route's policy sets a `rate` per client address.",

@@ -352,6 +352,9 @@ pub struct ProjectPreviews {
     pub idle_s: u32,
     /// Seconds after its last push at which a preview ends.
     pub lifetime_s: u32,
+    /// Whether previews require a login.
+    #[serde(skip_serializing_if = "is_default")]
+    pub login: bool,
     /// Whether tasks run in previews.
     #[serde(skip_serializing_if = "is_default")]
     pub cron: bool,
@@ -370,7 +373,7 @@ impl ProjectPreviews {
     /// The same settings, without their source.
     #[must_use]
     pub fn of(settings: &PreviewSettings) -> ProjectPreviews {
-        let PreviewSettings { inherit, service, scrub, seed, max, idle_s, lifetime_s, cron, alerts, .. } =
+        let PreviewSettings { inherit, service, scrub, seed, max, idle_s, lifetime_s, login, cron, alerts, .. } =
             settings.clone();
         ProjectPreviews {
             inherit,
@@ -382,6 +385,7 @@ impl ProjectPreviews {
             max,
             idle_s,
             lifetime_s,
+            login,
             cron,
             alerts,
         }

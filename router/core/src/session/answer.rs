@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use http1::{BodyLength, Error, Method, ResponseHead, Version};
 use stdx::Instant;
 
+use super::login::Denial;
 use super::rewrite::{self, add};
 use super::{Effect, Phase, Proto, Record, Reuse, Session};
 use crate::guard::Refusal;
@@ -57,6 +58,8 @@ pub(super) enum Fault {
     Maintenance,
     /// The request lacks the route's password.
     Password,
+    /// The route's login does not admit the request.
+    Login(Denial),
     /// More content than the route allows.
     TooLarge,
     /// A limit of the route.
@@ -67,7 +70,8 @@ impl Fault {
     pub(super) fn status(self) -> u16 {
         match self {
             Fault::Bad(error) => error.status(),
-            Fault::Password => 401,
+            Fault::Login(Denial::Role | Denial::Origin) => 403,
+            Fault::Password | Fault::Login(_) => 401,
             Fault::Method => 405,
             Fault::Misdirected => 421,
             Fault::HeadTimeout | Fault::RequestTimeout => 408,
@@ -99,6 +103,8 @@ impl Fault {
             Fault::Overloaded => "overloaded",
             Fault::Maintenance => "maintenance",
             Fault::Password => "password_required",
+            Fault::Login(Denial::Role | Denial::Origin) => "login_refused",
+            Fault::Login(_) => "login_required",
             Fault::TooLarge => "content_too_large",
             Fault::Guarded(Refusal::Rate) => "route_rate",
             Fault::Guarded(Refusal::Busy) => "route_busy",
@@ -126,6 +132,11 @@ impl Fault {
             Fault::Overloaded => "the router has more connections than it has memory for".into(),
             Fault::Maintenance => "the app is down for maintenance".into(),
             Fault::Password => "the app requires a password".into(),
+            Fault::Login(Denial::Anonymous) => "the app requires a login".into(),
+            Fault::Login(Denial::Token) => "the token is unknown, or has ended".into(),
+            Fault::Login(Denial::Nonce) => "this sign-in did not start in this browser, or took too long".into(),
+            Fault::Login(Denial::Role) => "you have no role for this app".into(),
+            Fault::Login(Denial::Origin) => "the app takes changes only from its own pages".into(),
             Fault::TooLarge => "the request body exceeds the app's size limit".into(),
             Fault::Guarded(Refusal::Rate) => "too many requests have come from your address".into(),
             Fault::Guarded(Refusal::Busy) => "the app has reached its limit of concurrent requests".into(),
@@ -145,6 +156,12 @@ impl Fault {
             Fault::Starting => "try again in a few seconds; if this persists, see `slipway ps` and `slipway log`",
             Fault::Maintenance => "try again later",
             Fault::Password => "send it by basic authentication, with any user name",
+            Fault::Login(Denial::Anonymous | Denial::Token) => {
+                "open it in a browser, or send a valid token as `Authorization: Bearer TOKEN`"
+            }
+            Fault::Login(Denial::Nonce) => "allow cookies, and open the app's address again",
+            Fault::Login(Denial::Role) => "ask an admin of the app for one",
+            Fault::Login(Denial::Origin) => "send a token, or exempt the path with the route's `login_exempt`",
             Fault::TooLarge => "send a smaller body",
             Fault::Crowded | Fault::Overloaded | Fault::Guarded(_) => "try again in a few seconds",
             Fault::Refused => "it must listen on 0.0.0.0 at the port in $PORT; see `slipway log`",
@@ -201,6 +218,7 @@ impl Session {
         let (kind, content) = page(fault, &record, accept.unwrap_or(""));
         let mut head = ResponseHead::new(fault.status());
         let more = match head.status {
+            401 if fault != Fault::Password => Some(("WWW-Authenticate", "Bearer")),
             401 => Some(("WWW-Authenticate", r#"Basic realm="Any user name", charset="UTF-8""#)),
             405 => Some(("Allow", METHODS)),
             429 => Some(("Retry-After", "1")),
@@ -236,7 +254,7 @@ impl Session {
         self.send_own(now, head, content, effects);
     }
 
-    fn send_own(&mut self, now: Instant, mut head: ResponseHead, content: &str, effects: &mut Vec<Effect>) {
+    pub(super) fn send_own(&mut self, now: Instant, mut head: ResponseHead, content: &str, effects: &mut Vec<Effect>) {
         self.let_go(now, Reuse::Close, effects);
         self.keeps = self.may_keep();
         let exchange = self.exchange.as_deref().inspect(|exchange| exchange.dress(&mut head.headers));

@@ -36,6 +36,8 @@ pub(super) struct Exchange {
     /// When its backend is stopped, if that is known.
     pub(super) leaves: Option<Instant>,
     pub(super) entry: Option<Rc<Entry>>,
+    /// The credential with which it passed the route's login.
+    pub(super) login: Option<alloc::sync::Arc<types::login::LoginCredential>>,
     /// Whether it counts among the route's requests.
     pub(super) has_entered: bool,
     /// The backend that its client sticks to.
@@ -88,6 +90,7 @@ impl Exchange {
             was_dropped: false,
             leaves: None,
             entry: None,
+            login: None,
             has_entered: false,
             mark: None,
             choice: None,

@@ -15,6 +15,7 @@ use types::route::Policy;
 
 use super::answer::Fault;
 use super::exchange::Exchange;
+use super::login::{self, Secrets};
 use super::rewrite::add;
 use super::{Connection, Effect, Phase, Proto, Session};
 use crate::{BackendQuery, Entry, Found, RouteQuery};
@@ -82,6 +83,7 @@ impl Session {
                 let (status, text) = if is_ready { (200, "ready\n") } else { (503, "not ready\n") };
                 return self.reply(now, status, ("Cache-Control", "no-store"), text, effects);
             }
+            Found::Login(entry) => return self.finish_login(now, &entry, effects),
             Found::DotSegment(entry) => {
                 record.entry = Some(entry);
                 return self.answer(now, Fault::DotSegment, effects);
@@ -90,7 +92,9 @@ impl Session {
         };
         (exchange.entry, record.entry) = (Some(Rc::clone(&entry)), Some(Rc::clone(&entry)));
         let policy = &entry.route().policy;
-        if policy.https_only && !exchange.wants.is_secure {
+        let needs_tls =
+            || policy.login && !login::is_private(exchange, &record.host) && !login::is_exempt(&entry, &record.path);
+        if !exchange.wants.is_secure && (policy.https_only || needs_tls()) {
             if record.host.is_empty() {
                 return self.answer(now, Fault::Bad(http1::Error::HostMissing), effects);
             }
@@ -107,6 +111,16 @@ impl Session {
         if exchange.head.method == Method::Options && !take_hop(&mut exchange.head.headers) {
             return self.reply(now, 200, ("Allow", super::answer::METHODS), "", effects);
         }
+        let secrets = Secrets::take(&mut exchange.head.headers, policy.login);
+        if !policy.login || self.pass_login(now, &entry, secrets, effects) {
+            self.admit(now, &entry, effects);
+        }
+    }
+
+    /// Applies the route's limits and request headers, and asks for a backend.
+    fn admit(&mut self, now: Instant, entry: &Entry, effects: &mut Vec<Effect>) {
+        let (Some(exchange), Some(record)) = (&mut self.exchange, &self.record) else { return };
+        let policy = &entry.route().policy;
         let entered = match policy.maintenance {
             _ if !take_password(policy, &mut exchange.head.headers) => Err(Fault::Password),
             true => Err(Fault::Maintenance),
@@ -165,6 +179,10 @@ impl Exchange {
             policy.hsts_s.filter(|_| self.wants.is_secure && !headers.contains("strict-transport-security"))
         {
             add(headers, "Strict-Transport-Security", format!("max-age={seconds}"));
+        }
+        // A cache in front of the routers would serve the response to strangers.
+        if self.login.is_some() {
+            add(headers, "Cache-Control", "private");
         }
         impose(&policy.response_headers, headers);
     }

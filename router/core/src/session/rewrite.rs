@@ -16,7 +16,7 @@ use crate::proxies::Forwarded;
 
 /// Fields that only this router or a trusted proxy may set. Spellings with `_` are removed too, because some backends map `_` to
 /// `-`.
-const OURS: [&str; 10] = [
+const OURS: [&str; 12] = [
     // CGI turns it into HTTP_PROXY, which redirects an app's outgoing requests.
     "proxy",
     "x-forwarded-for",
@@ -28,6 +28,8 @@ const OURS: [&str; 10] = [
     "forwarded",
     "x-request-start",
     "x-request-id",
+    "x-slipway-user",
+    "x-slipway-role",
 ];
 
 /// Fields that frame, and must not come back in another spelling.

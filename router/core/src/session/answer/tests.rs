@@ -19,6 +19,8 @@ fn every_answer_of_our_own_is_in_the_catalogue() {
         Fault::Overloaded,
         Fault::Maintenance,
         Fault::TooLarge,
+        Fault::Login(Denial::Anonymous),
+        Fault::Login(Denial::Role),
         Fault::Guarded(Refusal::Rate),
         Fault::Guarded(Refusal::Busy),
         Fault::Guarded(Refusal::CircuitOpen),
