@@ -202,6 +202,8 @@ enum Command {
     Whoami,
     /// Show the audit log
     Audit(token::Audit),
+    /// Serve the Model Context Protocol to a coding agent, over standard input and output
+    Mcp,
     /// Manage the clusters that are saved on this machine
     Cluster(clusters::ClusterArgs),
     /// Explain an error code or an exit code
@@ -372,6 +374,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Token(args) => token::token(context, args),
         Command::Login(args) => login::login(context, args),
         Command::Logout => login::logout(context),
+        Command::Mcp => crate::mcp::serve(context),
         Command::Whoami => login::whoami(context),
         Command::Audit(args) => token::audit(context, &args),
         Command::Cluster(args) => clusters::cluster(context, args),

@@ -10,6 +10,7 @@ mod commands;
 mod data;
 pub mod help;
 pub mod jobs;
+mod mcp;
 mod releases;
 pub mod routes;
 pub mod support;

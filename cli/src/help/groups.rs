@@ -14,7 +14,7 @@ const GROUPS: [(&str, &str); 9] = [
     ("Jobs", "ps log scale run exec top metrics task why autoscale process kill cp"),
     ("Routes", "route acme domain maintenance link network"),
     ("Data", "resource pg redis mysql volume provider"),
-    ("Access", "dashboard login logout whoami user key token audit"),
+    ("Access", "dashboard login logout whoami user key token audit mcp"),
     ("Cluster", "status doctor alert backups backup restore sink host-timeout cluster"),
     ("Hosts", "init join invite host upgrade store discover router oci"),
     ("Help", "help commands explain completions man version"),

@@ -48,6 +48,9 @@ pub(crate) struct Log {
     /// Include the routers' line for each request
     #[arg(long, conflicts_with = "job")]
     requests: bool,
+    /// Replace the values of the app's config variables with their names
+    #[arg(long)]
+    masked: bool,
 }
 
 impl Log {
@@ -76,11 +79,18 @@ pub(crate) fn log(context: &Context, Logs { verb, log: args }: &Logs) -> Result<
     if let Some(Verb::Keep(limits)) = verb {
         return retention::run(context, limits);
     }
-    if let Some(local) = LocalApp::without_quorum(context)? {
+    if !args.masked
+        && let Some(local) = LocalApp::without_quorum(context)?
+    {
         return show_local(context, &local, &local.app.id, args);
     }
     let controller = context.controller()?;
     let app = context.app(&controller)?;
+    if args.masked {
+        // A controller from before users ignores the query.
+        let known = controller.call(&endpoints::HOST_PORT_RULE, &[], &());
+        known.map_err(|error| crate::data::resource::explain_old_controller(error, "masked logs"))?;
+    }
     show(context, controller, &endpoints::LOG, &[app.id.as_str()], args)
 }
 
@@ -125,6 +135,9 @@ fn print_all(context: &Context, args: &Log, open: impl FnOnce(Query<'_>) -> Resu
     }
     if args.requests {
         query.push(("requests", "true"));
+    }
+    if args.masked {
+        query.push(("masked", "true"));
     }
     if let Some(kind) = &args.kind {
         query.push(("process_type", kind));

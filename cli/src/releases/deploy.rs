@@ -40,6 +40,9 @@ pub(crate) struct Deploy {
     /// Start from the settings and variables of this release, such as one that failed: v5
     #[arg(long, value_name = "RELEASE")]
     from: Option<String>,
+    /// Deploy to the app's preview of this branch, which is created if needed
+    #[arg(long, value_name = "BRANCH")]
+    preview: Option<String>,
     #[command(flatten)]
     image_flags: Box<Tracked<ImageFlags>>,
     #[command(flatten)]
@@ -59,6 +62,18 @@ struct ImageFlags {
 }
 
 pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
+    let Some(branch) = &args.preview else { return deploy_target(context, args) };
+    let is_compose = matches!(&args.image, Target::Path(path) if target::is_compose_file(path) && !path.is_dir());
+    if is_compose || args.image_flags.flags.options.dry_run {
+        return Err(crate::support::failure::invalid("--preview takes neither a Compose file nor --dry-run").into());
+    }
+    if let Target::Path(path) = &args.image {
+        source::check_path(path)?;
+    }
+    deploy_target(&context.with_app(super::previews::open(context, branch)?.name.as_str()), args)
+}
+
+fn deploy_target(context: &Context, args: &Deploy) -> Result<()> {
     match &args.image {
         Target::Image(image) => {
             args.source_flags.reject("a directory or an archive")?;

@@ -122,6 +122,16 @@ fn reset(context: &Context, controller: &Client, parent: &App, one: &PreviewSumm
         "deleted the data of {0}; if this is interrupted, `slipway rebuild {commit:.12} --app {0}` deploys it",
         app.name
     ));
+    await_data(controller, &app)?;
+    super::builds::start_for(
+        context,
+        controller,
+        &app,
+        &endpoints::NewBuild { commit: Some(commit), ..Default::default() },
+    )
+}
+
+fn await_data(controller: &Client, app: &App) -> Result<()> {
     while let Some(preview) = controller.call(&endpoints::APP, &[app.id.as_str()], &())?.preview {
         match preview.phase {
             PreviewPhase::Preparing => os::clock::pause(std::time::Duration::from_millis(200)),
@@ -136,12 +146,25 @@ fn reset(context: &Context, controller: &Client, parent: &App, one: &PreviewSumm
             }
         }
     }
-    super::builds::start_for(
-        context,
-        controller,
-        &app,
-        &endpoints::NewBuild { commit: Some(commit), ..Default::default() },
-    )
+    Ok(())
+}
+
+/// The selected app's preview of a branch, once it can be deployed. It is created if it is missing.
+pub(super) fn open(context: &Context, branch: &str) -> Result<App> {
+    let controller = context.controller()?;
+    let parent = context.app(&controller)?;
+    if types::compose::home_of(&parent).is_some() {
+        let error = Fault::NotSupported.error(format!("a preview of {} has all services of its project", parent.name));
+        bail!(error.hint("push the branch: `git push slipway BRANCH`"));
+    }
+    let new = endpoints::NewPreview { branch: branch.to_owned(), ..Default::default() };
+    let app = controller.clone().timeout(None).call(&endpoints::PREVIEW_CREATE, &[parent.id.as_str()], &new)?;
+    term::note(&format!("the preview of {branch} is the app {}", app.name));
+    if let Some(preview) = app.preview.as_ref().filter(|preview| preview.phase == PreviewPhase::Preparing) {
+        preview.notes.iter().for_each(|note| term::note(note));
+        await_data(&controller, &app)?;
+    }
+    Ok(app)
 }
 
 pub(crate) fn previews(context: &Context, args: Previews) -> Result<()> {

@@ -70,6 +70,11 @@ impl Context {
         Context::new(self.program, self.file.clone(), self.app.clone(), Some(name.to_owned()), self.format)
     }
 
+    /// The context of the same command for another app.
+    pub(crate) fn with_app(&self, name: &str) -> Context {
+        Context::new(self.program, self.file.clone(), Some(name.to_owned()), self.cluster.clone(), self.format)
+    }
+
     /// The value of `--config`.
     #[must_use]
     pub fn config_flag(&self) -> Option<&Path> {

@@ -243,6 +243,18 @@ pub(crate) fn shown(controller: &Controller, call: &Call, app: &App, release: Re
     }
 }
 
+/// The environments of an app's current release, and of its newest, which may have failed. They are for masks alone.
+pub(crate) fn values(controller: &Controller, app: &App) -> Result<Vec<Map>, ApiError> {
+    let newest = super::releases::find(&controller.store, app, |_| true)?;
+    let current = app.release.as_ref().filter(|id| newest.as_ref().is_none_or(|newest| newest.id != **id));
+    let current = current.map(|id| controller.release(id.as_str())).transpose()?.map(|row| row.value);
+    let mut all = Vec::new();
+    for release in newest.into_iter().chain(current) {
+        all.extend(environments(&mut open(controller, release)?).map(|(_, env)| std::mem::take(env)));
+    }
+    Ok(all)
+}
+
 /// A job's output with the release's values masked. Nothing if those values cannot be read.
 pub(crate) fn masked(controller: &Controller, release: &str, lines: Vec<String>) -> Vec<String> {
     if lines.is_empty() {

@@ -404,8 +404,9 @@ endpoints! {
 
     /// Read an app's log. Queries: `follow`, `lines`, `process_type`, `job_id`, `stream_types` (from
     /// `stdout,stderr,init`), and `requests`, which adds the routers' access log. `since` and `until` (RFC 3339), `grep` (a regular
-    /// expression), and `after` and `before` (a line's `cursor`) search everything that is retained.
-    LOG: get "/apps/:app/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types" "requests" "since" "until" "grep" "after" "before"], Needs::App(Role::AppRead), () => Lines<LogMessage>;
+    /// expression), and `after` and `before` (a line's `cursor`) search everything that is retained. `masked` replaces the values of
+    /// the current release's variables with their names.
+    LOG: get "/apps/:app/log" ["masked" "follow" "lines: integer" "process_type" "job_id" "stream_types" "requests" "since" "until" "grep" "after" "before"], Needs::App(Role::AppRead), () => Lines<LogMessage>;
     /// List or stream events. With `Accept: application/json`, return a list (queries: `app_id`, `object_types`,
     /// `object_id`, `before_id`, `since_id`, `count`). Otherwise stream new events as server-sent events, or as JSON
     /// lines with `Accept: application/x-ndjson`; `past=true` includes earlier events. Resume with `Last-Event-Id` or

@@ -102,7 +102,7 @@ fn without_portless_check(settings: &Settings) -> Settings {
 }
 
 /// Refuses a missing path and a Dockerfile, and points to a Compose file that may have been meant.
-fn check_path(path: &Path) -> Result<()> {
+pub(super) fn check_path(path: &Path) -> Result<()> {
     let metadata =
         std::fs::metadata(path).map_err(|error| invalid(format!("cannot read {}: {error}", path.display())))?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();

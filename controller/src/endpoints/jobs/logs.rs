@@ -16,12 +16,13 @@ use rpc_server::serve::{Call, LineWriter};
 use stdx::IntoTree as _;
 use types::access::Role;
 use types::app::App;
+use types::secret::mask;
 use types::{ApiError, AppId, Code, HostId};
 
 use crate::limits::{LOG_LINES_MAX, LOG_WAIT};
 use crate::records::cluster::hosts;
 use crate::records::state::Controller;
-use crate::records::{jobs, releases};
+use crate::records::{jobs, releases, secrets};
 
 mod search;
 
@@ -82,6 +83,13 @@ pub(crate) fn get(
         Err(error) if error.code == Code::NotFound && search::has_lines(controller, &app, call) => None,
         checked => checked?,
     };
+    if call.flag("masked") {
+        let values = secrets::values(controller, &app)?;
+        out.rewrite(move |line| LogMessage {
+            msg: values.iter().fold(line.msg.clone(), |text, env| mask(&text, env)),
+            ..line.clone()
+        });
+    }
     let live = hosts::hosts(controller, LOG_WAIT)?;
     let mut absent: Vec<HostId> = HOSTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value.id).collect();
     absent.retain(|host| live.iter().all(|(other, _)| other != host) && only.as_ref().is_none_or(|only| only == host));

@@ -1,7 +1,6 @@
 //! One request and its response on a connection.
 
 use std::io::{self, Read, Write};
-use std::marker::PhantomData;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -303,7 +302,7 @@ impl<'a> Exchange<'a> {
         form: Form,
         answer: impl FnOnce(&mut LineWriter<'_, 'a, R>) -> Result<(), ApiError>,
     ) -> Result<(), ApiError> {
-        let mut out = LineWriter { exchange: self, form, heard: os::clock::now(), item: PhantomData };
+        let mut out = LineWriter { exchange: self, form, heard: os::clock::now(), rewrite: None };
         let result = answer(&mut out);
         match result {
             Ok(()) => {
@@ -484,17 +483,29 @@ pub(super) enum Form {
 /// The interval of the comments that keep an event stream alive for clients and proxies.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
+type Rewrite<R> = Box<dyn Fn(&R) -> R>;
+
 /// Writes JSON lines, each sent at once.
-#[derive(Debug)]
 pub struct LineWriter<'e, 'a, R> {
     exchange: &'e mut Exchange<'a>,
     form: Form,
     /// When something was sent last.
     heard: stdx::Instant,
-    item: PhantomData<fn(R)>,
+    rewrite: Option<Rewrite<R>>,
+}
+
+impl<R> std::fmt::Debug for LineWriter<'_, '_, R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LineWriter").field("form", &self.form).finish_non_exhaustive()
+    }
 }
 
 impl<R: Serialize> LineWriter<'_, '_, R> {
+    /// Pass every later item through a function before it is sent.
+    pub fn rewrite(&mut self, rewrite: impl Fn(&R) -> R + 'static) {
+        self.rewrite = Some(Box::new(rewrite));
+    }
+
     /// Send the success status before the first line, so that a client can tell a quiet stream from a stuck server. Later calls
     /// keep an idle event stream alive.
     pub fn begin(&mut self) {
@@ -521,7 +532,8 @@ impl<R: Serialize> LineWriter<'_, '_, R> {
     /// If the client has disconnected.
     pub fn send(&mut self, item: &R) -> Result<(), ApiError> {
         let failed = |error| ApiError::new(Code::Internal, format!("cannot serialize a line: {error}"));
-        let mut line = serde_json::to_vec(item).map_err(failed)?;
+        let rewritten = self.rewrite.as_ref().map(|rewrite| rewrite(item));
+        let mut line = serde_json::to_vec(rewritten.as_ref().unwrap_or(item)).map_err(failed)?;
         if self.form == Form::Events {
             line = [b"data: {\"event\":\"message\",\"data\":", line.as_slice(), b"}\n"].concat();
         }
