@@ -1,13 +1,14 @@
-//! The style sheet, the script and the icon.
+//! The style sheet, the scripts and the icon.
 
 use std::sync::LazyLock;
 
 use crate::core::security::derive;
 
 /// Names, types and contents.
-const FILES: [(&str, &str, &str); 3] = [
+const FILES: [(&str, &str, &str); 4] = [
     ("dashboard.css", "text/css; charset=utf-8", include_str!("../assets/dashboard.css")),
     ("dashboard.js", "text/javascript; charset=utf-8", include_str!("../assets/dashboard.js")),
+    ("terminal.js", "text/javascript; charset=utf-8", include_str!("../assets/terminal.js")),
     ("icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
 ];
 

@@ -3,5 +3,6 @@
 pub(crate) mod form;
 pub(crate) mod format;
 pub(crate) mod graph;
+pub(crate) mod screen;
 pub(crate) mod security;
 pub(crate) mod throttle;

@@ -5,6 +5,7 @@
 //!                              ├─ pages ── render      GET: API calls -> JSON -> template
 //!                              ├─ live                 the same GET as an event stream: rendered again on each change
 //!                              ├─ logs                 an app's log, in batches
+//!                              ├─ terminal             a shell in a job, over a WebSocket
 //!                              └─ actions              POST: form -> API calls -> progress and outcome
 //! ```
 //! A page is one row in the table of `pages`, a function that loads its data, and a file in `templates/`. It is live without further
@@ -30,5 +31,6 @@ mod reply;
 mod request;
 mod server;
 mod sign_in;
+mod terminal;
 
 pub use server::run;

@@ -39,3 +39,16 @@ pub(crate) const LOG_LINES_PER_BATCH: usize = 100;
 
 /// The characters of one log line.
 pub(crate) const LOG_LINE_CHARS_MAX: usize = 2_000;
+
+/// The size of a terminal. Its screen is kept in memory, at 32 bytes a cell.
+pub(crate) const TERMINAL_ROWS_MAX: u16 = 100;
+pub(crate) const TERMINAL_COLUMNS_MAX: u16 = 250;
+
+/// The lines that a terminal keeps above its screen.
+pub(crate) const TERMINAL_HISTORY_LINES: usize = 200;
+
+/// Open terminals. Each can take 3 MB.
+pub(crate) const TERMINALS_MAX: usize = 32;
+
+/// One message of a browser to its terminal, such as a paste.
+pub(crate) const TERMINAL_INPUT_BYTES_MAX: usize = 64 << 10;

@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(150);
 /// The open streams of each user.
 pub(crate) struct Streams {
     counts: Mutex<BTreeMap<String, usize>>,
-    shutdown: Shutdown,
+    pub(crate) shutdown: Shutdown,
 }
 
 /// The sending end of one stream.

@@ -23,7 +23,7 @@ use crate::render::{error_data, render};
 use crate::reply::{self, HTML, Progress};
 use crate::request::{Request, cookie};
 use crate::sign_in::{SignIn, sign_in_to_app};
-use crate::{actions, assets, logs, pages};
+use crate::{actions, assets, logs, pages, terminal};
 
 /// The time for which a request waits for a controller that is being replaced.
 const API_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -114,6 +114,11 @@ impl Dashboard {
         }
         let sign_in = SignIn { api: &self.api, throttle: &self.throttle, call, origin: &origin };
         match call.method() {
+            Method::Get
+                if let Some(params) = params(terminal::PATH, call).filter(|_| call.header("upgrade").is_some()) =>
+            {
+                terminal::serve(&Request::new(&self.api, call, params)?, &origin, exchange, &self.streams.shutdown)
+            }
             Method::Get | Method::Head if sign_in.has_path() => sign_in.get(exchange),
             Method::Get | Method::Head => self.get(call, exchange),
             Method::Post => self.post(&sign_in, exchange),

@@ -332,6 +332,7 @@ impl<'a> Exchange<'a> {
         let mut head = ResponseHead::new(101);
         header(&mut head.headers, "Connection", "Upgrade");
         header(&mut head.headers, "Upgrade", protocol);
+        self.fields.iter().for_each(|(name, value)| header(&mut head.headers, name, value));
         let mut bytes = Vec::new();
         http1::encode_response(&head, &mut bytes);
         let mut wire = self.wire.take().ok_or_else(gone)?;
