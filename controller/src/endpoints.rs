@@ -12,6 +12,7 @@ mod events;
 mod flynn;
 mod follow;
 pub(crate) mod formations;
+mod github;
 mod grpc;
 pub(crate) mod images;
 mod imports;

@@ -13,6 +13,7 @@ pub(crate) mod deployments;
 pub(crate) mod events;
 pub(crate) mod flynn;
 pub(crate) mod formations;
+pub(crate) mod github;
 pub(crate) mod ids;
 pub(crate) mod index;
 pub(crate) mod inputs;

@@ -245,7 +245,7 @@ async function submit(form) {
 
 document.addEventListener("submit", (event) => {
   const form = event.target;
-  if (form.method !== "post") return;
+  if (form.method !== "post" || form.hasAttribute("data-external")) return;
   event.preventDefault();
   if (!form.hasAttribute("aria-busy")) submit(form);
 });

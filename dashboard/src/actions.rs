@@ -96,6 +96,8 @@ pub(crate) const TABLE: &[Action] = &[
     action("/account/passkeys/add", AppRead, |request, form, _| people::add_passkey(request, form)),
     action("/account/passkeys/:passkey/remove", AppRead, |request, _, _| people::remove_passkey(request)),
     action("/device/approve", AppRead, |request, form, _| people::approve_login(request, form)),
+    action("/github/create", ClusterAdmin, |request, form, _| repository::create_github_app(request, form)),
+    action("/github/remove", ClusterAdmin, |request, form, _| repository::remove_github_app(request, form)),
     action("/access/tokens/add", AppRead, |request, form, _| people::add_token(request, form)),
     action("/access/tokens/:token/remove", AppRead, |request, form, _| people::remove_token(request, form)),
     action("/access/keys/add", AppRead, |request, form, _| people::add_key(request, form)),

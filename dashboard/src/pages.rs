@@ -32,7 +32,7 @@ const fn page(path: &'static str, template: &'static str, role: Role, load: Load
 
 pub(crate) const TABLE: &[Page] = &[
     page("/", "overview", AppRead, overview::load),
-    page("/new", "new", AppAdmin, overview::new_app),
+    page("/new", "new", AppAdmin, overview::new_from_source),
     page("/new/catalog", "catalog", AppAdmin, overview::catalog),
     page("/apps/:app", "app-overview", AppRead, app::overview),
     page("/apps/:app/project", "project", AppRead, project::load),
@@ -68,6 +68,7 @@ pub(crate) const TABLE: &[Page] = &[
     page("/confirm/:confirmation", "confirm", AppRead, |request| {
         list("request", request.get(&endpoints::CONFIRMATION, &[request.param(0)], &[]))
     }),
+    page("/github", "github", ClusterAdmin, cluster::github),
     page("/audit", "audit", AppAdmin, cluster::audit),
     page("/sessions", "sessions", AppRead, |request| list("sessions", request.get(&endpoints::SESSIONS, &[], &[]))),
 ];

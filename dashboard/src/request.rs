@@ -37,7 +37,7 @@ pub(crate) struct Request<'a> {
     pub(crate) user: Whoami,
     /// The role for the app that the path names, once that is read, and otherwise the highest.
     role: Cell<Role>,
-    csrf_token: String,
+    pub(crate) csrf_token: String,
     /// Whether the page is rendered for its event stream, without the layout around its content.
     pub(crate) is_live: bool,
     slow_data: RefCell<BTreeMap<&'static str, (Instant, Value)>>,

@@ -15,6 +15,7 @@ use serde_json::json;
 use types::{ApiError, Code};
 
 use crate::core::form::Form;
+use crate::core::github;
 use crate::core::security::{self, SESSION_COOKIE, SIGN_IN_COOKIE};
 use crate::core::throttle::Throttle;
 use crate::limits::{CONNECTIONS_MAX, FORM_BYTES_MAX};
@@ -90,6 +91,9 @@ fn send_error(
 
 impl Dashboard {
     fn serve(&self, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
+        // One page has a form that is sent to another site.
+        let target = call.query("server").filter(|_| call.path() == github::PATH).and_then(github::server);
+        exchange.add_header("Content-Security-Policy", &security::content_policy(target.as_deref()));
         security::HEADERS.into_iter().for_each(|(name, value)| exchange.add_header(name, value));
         if let Some(params) = params("/assets/:version/:name", call)
             && let Some((kind, content)) = assets::find(&params[1])

@@ -32,6 +32,11 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(25);
 /// The time for the body of a webhook. Forges give up after 10 s.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The part of a delivery that is kept before it is verified. A larger one has all of the GitHub App's repositories polled.
+const PAYLOAD_BYTES_MAX: usize = 256 << 10;
+
+const TEXT: &str = "text/plain; charset=utf-8";
+
 /// Starts the workers, now and whenever a connection is added. They end after the shutdown, once their builds have.
 pub(crate) fn start(receiver: &Arc<Receiver>, shutdown: &Shutdown) -> Result<(), ApiError> {
     let (receiver, shutdown) = (Arc::clone(receiver), shutdown.clone());
@@ -71,7 +76,7 @@ pub(crate) fn sync(receiver: &Arc<Receiver>, call: &Call) -> Result<(), ApiError
         return Ok(());
     };
     let mailbox = follow(receiver, &record)?;
-    mailbox.post(|mail| mail.is_from_user = true);
+    mailbox.post(|mail| (mail.is_from_user, mail.token) = (true, None));
     let request = mailbox.ask(call.flag("retry"));
     if call.flag("wait")
         && clock::wait_for(SYNC_TIMEOUT, || (lock(&mailbox.mail).answered >= request).then_some(())).is_none()
@@ -109,24 +114,50 @@ pub(crate) fn webhook(receiver: &Receiver, call: &Call, exchange: &mut Exchange<
 }
 
 fn accept(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
+    if call.param(0) == api::receiver::GITHUB_HOOK {
+        return accept_for_github_app(receiver, call, exchange);
+    }
     let mailbox = receiver.mailboxes.get(call.param(0));
     let mailbox = mailbox.ok_or_else(|| {
         ApiError::not_found("connection of app", &os::text::printable(call.param(0), 40))
             .hint("`slipway repo` shows the webhook's URL")
     })?;
+    verify(&mailbox, call, exchange, 0)?;
+    mailbox.ask(false);
+    exchange.whole(202, TEXT, b"The repository will be polled.\n");
+    Ok(())
+}
+
+/// The App has one webhook and one secret for all its repositories.
+fn accept_for_github_app(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
+    let mailboxes = receiver.mailboxes.of_github_app();
+    let Some(first) = mailboxes.first() else {
+        exchange.whole(202, TEXT, b"No repository is connected through the App.\n");
+        return Ok(());
+    };
+    let concerns = forge::github_app::concerns(&verify(first, call, exchange, PAYLOAD_BYTES_MAX)?);
+    let changes_access = call.header("x-github-event").is_some_and(|event| event.starts_with("installation"));
+    for mailbox in mailboxes.iter().filter(|mailbox| lock(&mailbox.mail).github_url.as_deref().is_some_and(&concerns)) {
+        mailbox.post(|mail| mail.token.take_if(|_| changes_access));
+        mailbox.ask(false);
+    }
+    exchange.whole(202, TEXT, b"The connected repositories will be polled.\n");
+    Ok(())
+}
+
+/// Checks a delivery with a mailbox's secret. Returns at most `kept` bytes of its payload.
+fn verify(mailbox: &Mailbox, call: &Call, exchange: &mut Exchange<'_>, kept: usize) -> Result<Vec<u8>, ApiError> {
     let mut verifier = Verifier::new(&lock(&mailbox.mail).secret, |name| call.header(name))?;
     let deadline = clock::now().after(BODY_TIMEOUT);
-    let (mut body, mut piece) = (exchange.body(), vec![0; 32 << 10]);
+    let (mut body, mut piece, mut payload) = (exchange.body(), vec![0; 32 << 10], Vec::new());
     loop {
         match body.read(&mut piece).map_err(|error| Fault::Syntax.error(format!("read the delivery: {error}")))? {
-            0 => break,
+            0 => return verifier.finish().and(Ok(payload)),
             _ if clock::now() >= deadline => return Err(Fault::Timeout.error("the delivery was sent too slowly")),
-            count => verifier.update(&piece[..count])?,
+            count => {
+                verifier.update(&piece[..count])?;
+                payload.extend(&piece[..count.min(kept - payload.len())]);
+            }
         }
     }
-    drop(body);
-    verifier.finish()?;
-    mailbox.ask(false);
-    exchange.whole(202, "text/plain; charset=utf-8", b"The repository will be polled.\n");
-    Ok(())
 }

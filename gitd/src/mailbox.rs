@@ -32,6 +32,10 @@ pub(crate) struct Mailbox {
 pub(crate) struct Mail {
     /// The webhook's secret.
     pub(crate) secret: String,
+    /// The repository's URL, if the connection uses the GitHub App.
+    pub(crate) github_url: Option<String>,
+    /// A token of that App, with the id of its connection and the time until which it is used.
+    pub(crate) token: Option<(String, Instant, api::keyring::Confidential)>,
     /// The number of requests for a poll, and of those that a poll has followed.
     pub(crate) asked: u64,
     pub(crate) answered: u64,
@@ -66,8 +70,14 @@ impl Mailboxes {
                 mailbox
             }
         };
-        lock(&mailbox.mail).secret.clone_from(&record.webhook_secret.0);
+        let github_url = record.settings.github_app.then(|| record.settings.url.clone());
+        mailbox.post(|mail| (mail.secret, mail.github_url) = (record.webhook_secret.0.clone(), github_url));
         Ok(mailbox)
+    }
+
+    /// The mailboxes of the connections that use the GitHub App.
+    pub(crate) fn of_github_app(&self) -> Vec<Arc<Mailbox>> {
+        lock(&self.all).values().filter(|mailbox| lock(&mailbox.mail).github_url.is_some()).cloned().collect()
     }
 
     /// Removes the mailbox of a worker, unless it got another request than the `asked` ones and must go on.

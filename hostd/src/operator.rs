@@ -57,9 +57,13 @@ fn fetch(request: &Fetch) -> Result<Fetched, ApiError> {
     let failed = |error: &dyn std::error::Error| {
         ApiError::new(
             Code::PreconditionFailed,
-            format!("the OpenID provider is unreachable: {}", os::text::chain(error)),
+            format!(
+                "{} is unreachable: {}",
+                request.url.split('/').nth(2).unwrap_or("the server"),
+                os::text::chain(error)
+            ),
         )
-        .hint("check the issuer URL, and that the hosts can connect to it; a private CA needs --ca")
+        .hint("check its URL, and that the hosts can connect to it; a private CA must be given with it")
     };
     let options = outbound::Options {
         trust: outbound::Trust::System { extra: request.ca.clone().into_bytes() },
@@ -69,7 +73,9 @@ fn fetch(request: &Fetch) -> Result<Fetched, ApiError> {
     let mut headers = vec![("Accept", "application/json")];
     headers.extend(request.authorization.iter().map(|value| ("Authorization", value.0.as_str())));
     headers.extend(request.form.iter().map(|_| ("Content-Type", "application/x-www-form-urlencoded")));
-    let (method, body) = request.form.as_ref().map_or(("GET", ""), |form| ("POST", &form.0));
+    headers.extend(request.json.iter().map(|_| ("Content-Type", "application/json")));
+    let body = request.form.as_ref().map(|form| &form.0).or(request.json.as_ref());
+    let (method, body) = body.map_or(("GET", ""), |body| ("POST", body));
     let sent =
         outbound::Client::new(options).and_then(|client| client.send(method, &request.url, &headers, body.as_bytes()));
     let mut response = sent.map_err(|error| failed(&error))?;

@@ -65,6 +65,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway repo", "the connection, and the status of each followed commit"),
     ("slipway repo connect https://git.example.com/team/blog.git", "deploy every commit of the default branch"),
     ("slipway repo connect git@github.com:team/blog.git --token", "with statuses, and previews of pull requests"),
+    ("slipway repo github", "the repositories that need no token, deploy key or webhook"),
     ("slipway repo set --branch release --paths 'web/**' --wait-for-checks", "deploy fewer commits"),
     ("slipway repo sync --retry", "poll now, and build failed commits again"),
     ("slipway repo pause", "stop deploying the branch, and keep the previews"),

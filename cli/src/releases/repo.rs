@@ -60,6 +60,12 @@ enum Verb {
     },
     /// Stop deploying from the repository, and end the previews of its pull requests
     Disconnect,
+    /// Show the cluster's GitHub App and its repositories; the dashboard creates it
+    Github {
+        /// Forget the App; the connections that use it fail until they get a token
+        #[arg(long)]
+        remove: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -74,6 +80,9 @@ struct Settings {
     /// Read an access token from standard input; statuses, checks and pull requests need one
     #[arg(long, conflicts_with = "no_token")]
     token: bool,
+    /// Use the cluster's GitHub App, which is the default where it is installed; =off stops it
+    #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = units::switch)]
+    github_app: Option<bool>,
     /// Remove the stored token
     #[arg(long)]
     no_token: bool,
@@ -120,6 +129,9 @@ fn bots(name: &str) -> Result<BotPolicy, String> {
 
 pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
     let controller = context.controller()?;
+    if let Some(Verb::Github { remove }) = args.verb {
+        return github(context, &controller, remove);
+    }
     let app = context.app(&controller)?;
     let id = [app.id.as_str()];
     let get =
@@ -128,7 +140,7 @@ pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
     let polls = matches!(args.verb, Some(Verb::Sync { .. }));
     let connects = matches!(args.verb, Some(Verb::Connect { .. }));
     let mut connection = match args.verb {
-        None => get()?,
+        None | Some(Verb::Github { .. }) => get()?,
         Some(Verb::Connect { url, settings }) => {
             (shows_secret, adds_webhook) = (!settings.webhook, settings.webhook);
             set(&controller, &app, &change(Some(url), *settings)?)?
@@ -162,7 +174,8 @@ pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
             return if context.format == Format::Json { term::json(&deleted) } else { Ok(()) };
         }
     };
-    if shows_secret && connection.webhook_secret.is_none() {
+    let has_own_webhook = !connection.settings.github_app;
+    if shows_secret && has_own_webhook && connection.webhook_secret.is_none() {
         bail!(Fault::RoleTooSmall.error("the webhook's secret is shown only to admins of the app"));
     }
     connection.webhook_secret.take_if(|_| !shows_secret);
@@ -183,10 +196,35 @@ pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
         Some(error) => term::note(&format!("warning: the last poll failed: {error}")),
         None => {}
     }
-    if adds_webhook {
+    if adds_webhook && has_own_webhook {
         let added = controller.call(&endpoints::CONNECTION_WEBHOOK, &id, &());
         added.map_err(|error| explain_old_controller(error, "repo --webhook").context("the connection is stored"))?;
         term::note("the webhook is added to the repository");
+    }
+    Ok(())
+}
+
+fn github(context: &Context, controller: &Client, remove: bool) -> Result<()> {
+    let status = controller
+        .call(&endpoints::GITHUB_APP, &[], &())
+        .map_err(|error| explain_old_controller(error, "repo github"))?;
+    if remove {
+        let after = controller.call(&endpoints::GITHUB_APP_DELETE, &[], &())?;
+        term::note("removed the GitHub App from this cluster; delete it at GitHub too, which ends its key");
+        return if context.format == Format::Json { term::json(&after) } else { Ok(()) };
+    }
+    let listed = status.app.as_ref().map(|_| controller.call(&endpoints::GITHUB_REPOSITORIES, &[], &())).transpose()?;
+    if context.format == Format::Json {
+        return term::json(&serde_json::json!({ "app": status.app, "repositories": listed }));
+    }
+    let Some((app, listed)) = status.app.zip(listed) else {
+        term::note("this cluster has no GitHub App; a cluster-admin creates one in the dashboard, at /github");
+        return Ok(());
+    };
+    term::note(&format!("the GitHub App is {}; add repositories at {}", app.name, app.install_url));
+    listed.urls.iter().for_each(|url| term::out(url));
+    if listed.has_more {
+        term::note("it has more repositories than these, and all of them can be connected");
     }
     Ok(())
 }
@@ -210,6 +248,7 @@ fn change(url: Option<String>, settings: Settings) -> Result<ConnectionChange> {
         known_hosts: file(settings.known_hosts)?,
         rotate: settings.rotate,
         bots: settings.bots,
+        github_app: settings.github_app,
         no_statuses: settings.statuses.map(|is_on| !is_on),
     })
 }
@@ -260,7 +299,11 @@ fn ask_for_commit(connection: &Connection, number: u64) -> Result<String> {
 
 fn show(app: &App, connection: &Connection) {
     let Connection { settings, state, .. } = connection;
-    let token = if connection.has_token { "with a token" } else { "without a token" };
+    let token = match (settings.github_app, connection.has_token) {
+        (true, _) => "through the GitHub App",
+        (false, true) => "with a token",
+        (false, false) => "without a token",
+    };
     let has_api = connection.has_token && settings.forge != ForgeKind::Git;
     let poll = limit::time(u64::from(settings.poll_s) * 1_000);
     let lines = [

@@ -14,15 +14,16 @@ use types::app::App;
 use types::{ApiError, Code, Fault};
 
 use crate::changes::deployments::queue;
-use crate::endpoints::routes::certificates;
+use crate::endpoints::github;
 use crate::records::change::{By, Change, json};
 use crate::records::state::Controller;
-use crate::records::{audit, connections, routes};
+use crate::records::{audit, connections};
 
 pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {
-    service
+    github::with_endpoints(service)
+        .on(&endpoints::CONNECTION_TOKEN, |c, call, ()| github::token(c, &find(c, call)?.1))
         .on(&endpoints::CONNECTION, |c, call, ()| show(c, call))
-        .on(&endpoints::CONNECTION_SET, |c, call, body| set(c, call, &body))
+        .on(&endpoints::CONNECTION_SET, |c, call, body| set(c, call, &github::complete(c, call, &body)?))
         .on(&endpoints::CONNECTION_DELETE, |c, call, ()| delete(c, call))
         .on(&endpoints::CONNECTION_SYNC, |c, call, ()| sync(c, call))
         .on(&endpoints::CONNECTION_WEBHOOK, |c, call, ()| add_webhook(c, call))
@@ -47,23 +48,21 @@ fn find(controller: &Controller, call: &Call) -> Result<(App, ConnectionRecord),
 
 fn show(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
     let (app, record) = find(controller, call)?;
-    let is_admin = call.by().grant.allows(Role::AppAdmin, &app);
-    if is_admin && call.query("values") != Some("no") {
+    let has_own_webhook = !record.settings.github_app;
+    let shows_secret =
+        has_own_webhook && call.by().grant.allows(Role::AppAdmin, &app) && call.query("values") != Some("no");
+    if shows_secret {
         audit::read(controller, call, &app.id, "the webhook secret");
     }
-    let opened = (is_admin && call.query("values") != Some("no"))
-        .then(|| connections::opened(controller, record.clone()))
-        .transpose()?;
+    let opened = shows_secret.then(|| connections::opened(controller, record.clone())).transpose()?;
     let state = connections::state(&controller.store, &record)?;
-    let host = format!("{}.{}", receiver::HOST, controller.domain()?);
-    let route = routes::receiver::for_webhooks(&controller.store, &host)?;
-    let route = route.map(|route| certificates::show(&controller.store, route)).transpose()?;
-    let origin =
-        route.map_or_else(|| format!("http://{host}"), |route| route.url(controller.http_port, controller.https_port));
     Ok(Connection {
-        has_token: record.token.is_some(),
+        has_token: record.has_token(),
         deploy_key: forge::Remote::parse(&record.settings.url)?.is_ssh().then(|| record.public_key.clone()),
-        webhook_url: origin + &receiver::WEBHOOK.fill(&[app.id.as_str()]),
+        webhook_url: github::webhook_url(
+            controller,
+            if has_own_webhook { app.id.as_str() } else { receiver::GITHUB_HOOK },
+        )?,
         webhook_secret: opened.map(|record| record.webhook_secret),
         hold: hold(controller, &app, &record, &state)?,
         connected_by: record.connector.map(|connector| connector.name),
@@ -177,7 +176,9 @@ fn sync(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
 
 fn add_webhook(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
     let ((app, record), connection) = (find(controller, call)?, show(controller, call)?);
-    if !record.has_api() {
+    if record.settings.github_app {
+        return Ok(connection);
+    } else if !record.has_api() {
         let error =
             Fault::Validation.error("a webhook is added through the forge's API, which needs its kind and a token");
         return Err(error.hint("store them: slipway repo set --forge gitea --token --webhook"));
@@ -229,6 +230,12 @@ fn records(controller: &Controller, call: &Call) -> Result<Vec<ConnectionRecord>
         if APPS.get(store, &[&row.id])?.is_some() {
             records.push(connections::opened(controller, row.value)?);
         }
+    }
+    if records.iter().any(|record| record.settings.github_app)
+        && let Some(app) = crate::records::github::opened(controller)?
+    {
+        let own = records.iter_mut().filter(|record| record.settings.github_app);
+        own.for_each(|record| record.webhook_secret.clone_from(&app.webhook_secret));
     }
     Ok(records)
 }

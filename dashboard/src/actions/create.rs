@@ -97,8 +97,8 @@ pub(super) fn from_repository(request: &Request<'_>, form: &Form) -> Result<Outc
                 .map_err(|error| ApiError::from(error).message),
             _ => Err("it needs a token and the kind of server for a webhook, and is polled without one".to_owned()),
         };
-        let message =
-            webhook.map_or_else(|cause| format!("Connected, but {cause}"), |_| "Connected, with a webhook".to_owned());
+        let means = if connection.settings.github_app { "through the GitHub App" } else { "with a webhook" };
+        let message = webhook.map_or_else(|cause| format!("Connected, but {cause}"), |_| format!("Connected, {means}"));
         Ok(Outcome::Go(message, format!("/apps/{app}/repository")))
     })
 }

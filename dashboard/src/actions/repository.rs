@@ -83,3 +83,19 @@ pub(super) fn disconnect(request: &Request<'_>, form: &Form) -> Result<Outcome, 
     request.api.call(&endpoints::CONNECTION_DELETE, &[app.id.as_str()], &())?;
     Ok(Outcome::Done("Disconnected".to_owned()))
 }
+
+pub(super) fn create_github_app(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let server = crate::core::github::server_in(form.text("state"), &request.csrf_token);
+    let server = server.ok_or_else(|| ApiError::invalid("state", "is not from this session"))?;
+    let new =
+        endpoints::NewGithubApp { server, code: form.required("code")?.to_owned(), ca: form.raw("ca").to_owned() };
+    request.api.call(&endpoints::GITHUB_APP_CREATE, &[], &new)?;
+    Ok(Outcome::Go("Stored the App. Install it on your repositories".to_owned(), crate::core::github::PATH.to_owned()))
+}
+
+pub(super) fn remove_github_app(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let app = request.api.call(&endpoints::GITHUB_APP, &[], &())?.app;
+    app.iter().try_for_each(|app| form.confirm(&app.name))?;
+    request.api.call(&endpoints::GITHUB_APP_DELETE, &[], &())?;
+    Ok(Outcome::Go("Removed the App. Delete it at GitHub too".to_owned(), crate::core::github::PATH.to_owned()))
+}

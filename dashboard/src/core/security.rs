@@ -15,13 +15,17 @@ pub(crate) const SIGN_IN_COOKIE: &str = "__Host-slipway-sign-in";
 /// The cookie with the PKCE verifier, and the page to return to.
 pub(crate) const OIDC_COOKIE: &str = "__Host-slipway-oidc";
 
-/// The header fields of every response.
-pub(crate) const HEADERS: [(&str, &str); 6] = [
-    (
-        "Content-Security-Policy",
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
-         base-uri 'none'; frame-ancestors 'none'",
-    ),
+/// The `Content-Security-Policy` of a page, whose forms may also go to the origin `target`.
+pub(crate) fn content_policy(target: Option<&str>) -> String {
+    let target = target.map(|origin| format!(" {origin}")).unwrap_or_default();
+    format!(
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'{target}; \
+         base-uri 'none'; frame-ancestors 'none'"
+    )
+}
+
+/// The other header fields of every response.
+pub(crate) const HEADERS: [(&str, &str); 5] = [
     ("X-Content-Type-Options", "nosniff"),
     ("Referrer-Policy", "same-origin"),
     ("Cross-Origin-Opener-Policy", "same-origin"),

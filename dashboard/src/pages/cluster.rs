@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use types::ApiError;
 
 use super::app::{graphs, history_query, items, job_rows};
+use crate::core::github;
 use crate::limits::PAGE_ROWS;
 use crate::request::Request;
 
@@ -40,4 +41,16 @@ pub(super) fn audit(request: &Request<'_>) -> Result<Value, ApiError> {
     let filters = ["app", "by", "before"].map(|name| (name, request.query(name)));
     let query = Vec::from_iter(filters.into_iter().filter(|(_, value)| !value.is_empty()).chain([("count", &*count)]));
     Ok(json!({ "entries": request.get(&endpoints::AUDIT, &[], &query)?, "page_rows": 2 * PAGE_ROWS }))
+}
+
+/// The GitHub App, or the step of its creation that the query stands for.
+pub(super) fn github(request: &Request<'_>) -> Result<Value, ApiError> {
+    let status = request.api.call(&endpoints::GITHUB_APP, &[], &())?;
+    let start = github::server(request.query("server")).map(|server| {
+        let url = github::form_url(&server, request.query("organization"), &github::state(&request.csrf_token, &server));
+        json!({ "server": server, "url": url, "manifest": github::manifest(&request.origin(), &status.webhook_url).to_string() })
+    });
+    Ok(
+        json!({ "github": status.app, "start": start, "returned_from": github::server_in(request.query("state"), &request.csrf_token) }),
+    )
 }

@@ -75,6 +75,19 @@ pub(super) fn new_app(request: &Request<'_>) -> Result<Value, ApiError> {
     Ok(json!({ "domain": request.get(&endpoints::DOMAIN, &[], &[])?["domain"] }))
 }
 
+/// The same with the repositories of the GitHub App, if the page offers them.
+pub(super) fn new_from_source(request: &Request<'_>) -> Result<Value, ApiError> {
+    let mut data = new_app(request)?;
+    if matches!(request.query("from"), "" | "repository") {
+        data["github"] = request.get(&endpoints::GITHUB_APP, &[], &[])?["app"].take();
+    }
+    if data["github"].is_object() {
+        data["repositories"] =
+            request.reused("repositories", || request.get(&endpoints::GITHUB_REPOSITORIES, &[], &[]));
+    }
+    Ok(data)
+}
+
 pub(super) fn catalog(request: &Request<'_>) -> Result<Value, ApiError> {
     new_app(request)?;
     let found = crate::catalog::read(request).map(|(catalog, _)| {

@@ -9,10 +9,10 @@
 //! Entry points: [`configure`] for the controller, [`Tracker`] and [`Verifier`] for the git receiver, and [`job::run`] for the job.
 //!
 //! Invariants:
-//! - A webhook's payload is never parsed. It only causes a poll, so the order of deliveries does not matter.
+//! - Of a webhook's payload, only the repository's name is ever read. It only causes a poll, so the order of deliveries does not matter.
 //! - The commit of a branch comes from git, because a forge's API may lag behind a push.
 //! - After other code has replaced the branch's, no commit is deployed unless it changes a matching file or a user resumes.
-//! - Only [`job`] contacts the repository, with the app's network policy.
+//! - Only [`job`] contacts the repository, with the app's network policy. The GitHub App's key never enters it.
 //!
 //! `core` has table tests, fuzz tests and a seeded simulation. The job is tested against mocks in `tests/it`, and against Gitea in
 //! `testbed`.
@@ -21,6 +21,7 @@
 #![warn(missing_docs)]
 
 mod core;
+pub mod github_app;
 pub mod job;
 mod secrets;
 

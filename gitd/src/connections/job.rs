@@ -6,6 +6,7 @@ use std::io::{self, BufRead, Read, Seek, Write};
 use std::time::Duration;
 
 use api::controller::ConnectionRecord;
+use api::keyring::Confidential;
 use builder::error::failed;
 use builder::{Context, ForgeJobs, Output, Sink, spool};
 use forge::Ending;
@@ -19,6 +20,9 @@ use crate::receiver::Receiver;
 /// The time for a poll or a batch of reports, and for a fetch.
 const SHORT_TIMEOUT: Duration = Duration::from_mins(3);
 const FETCH_TIMEOUT: Duration = Duration::from_mins(30);
+
+/// The time for which a token of the GitHub App is given to jobs. It lasts an hour, and must outlast a fetch.
+const TOKEN_REUSE: Duration = Duration::from_mins(20);
 
 /// The length of a reply line.
 const REPLY_BYTES_MAX: u64 = 2 << 20;
@@ -52,9 +56,29 @@ impl Jobs<'_> {
     ) -> Result<T, ApiError> {
         let mut connection = self.record.clone();
         connection.webhook_secret.0.clear();
+        if connection.settings.github_app {
+            connection.token = Some(self.github_token()?);
+        }
         let request =
             serde_json::to_vec(&Request { connection, app: context.app.name.clone(), work }).expect("it is plain JSON");
         self.specs.run(context, output, (&request, timeout), read)
+    }
+
+    fn github_token(self) -> Result<Confidential, ApiError> {
+        let (record, now) = (self.record, os::clock::now());
+        let mailbox = self.receiver.mailboxes.get(record.app.as_str()).unwrap_or_default();
+        let known = mailbox.post(|mail| mail.token.clone()).filter(|(id, until, _)| *id == record.id && now < *until);
+        if let Some((.., token)) = known {
+            return Ok(token);
+        }
+        let token =
+            self.receiver.builder.controller.call(&api::controller::CONNECTION_TOKEN, &[record.app.as_str()], &());
+        // Only the message reaches the user.
+        let token = token.map_err(ApiError::from).map_err(|error| {
+            ApiError::retryable(Code::Unavailable, format!("{}; {}", error.message, error.advice()))
+        })?;
+        mailbox.post(|mail| mail.token = Some((record.id.clone(), now.after(TOKEN_REUSE), token.clone())));
+        Ok(token)
     }
 
     /// Polls or reports. Few of these run at once, since all connections are polled when the receiver starts.

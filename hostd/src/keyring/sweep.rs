@@ -119,6 +119,9 @@ pub(super) fn sweep(store: &StoreClient, ring: &Keyring, seals: &str, mode: Mode
         let owner = record.owner();
         record.secrets().for_each(|text| sweep.text(&owner, text));
     })?;
+    sweep.rows(&api::objects::GITHUB_APP, |sweep, record| {
+        record.secrets().for_each(|text| sweep.text(api::controller::GithubAppRecord::OWNER, text));
+    })?;
     sweep.rows(&api::dashboard::OIDC, |sweep, record| {
         sweep.text(api::dashboard::OIDC_OWNER, &mut record.settings.client_secret.0);
     })?;

@@ -32,6 +32,7 @@ pub(crate) mod connections;
 pub(crate) mod datastores;
 mod events;
 mod flynns;
+mod github;
 mod host_timeouts;
 pub(crate) mod images;
 pub(crate) mod imports;
@@ -73,6 +74,7 @@ pub use connections::{
 pub use datastores::{DatastoreChange, DatastoreLogin, DatastoreRestore, DatastoreStatus, NewDatastore, Rows, Tool};
 pub use events::Event;
 pub use flynns::{Collected, DomainMigration, ExpandedFormation, TlsCertificate, WrittenJob, WrittenVolume};
+pub use github::{GithubApp, GithubAppRecord, GithubRepositories, GithubStatus, NewGithubApp};
 pub use host_timeouts::{EffectiveHostTimeouts, NewHostTimeout};
 pub use images::{
     AppImages, KnownRegistry, NewPull, PULL_JOB_ARGS, PullEvent, PullPolicy, Registries, RegistryAccess, RegistryLogin,
@@ -717,6 +719,17 @@ endpoints! {
     CONNECTION_STATE_SET: put "/apps/:app/connection/state", Needs::Cluster, ConnectionState => ();
     /// List all connections with their secrets, or that of the app id in the query `app`, for the git receiver.
     CONNECTION_RECORDS: get "/connections" ["app"], Needs::Cluster, () => Vec<ConnectionRecord>;
+    /// Get a token of the GitHub App for the connected repository alone, for the git receiver. It lasts an hour.
+    CONNECTION_TOKEN: post "/apps/:app/connection/token", Needs::Cluster, () => crate::keyring::Confidential;
+
+    /// Get the cluster's GitHub App.
+    GITHUB_APP: get "/github-app", Needs::Some(Role::AppAdmin), () => GithubStatus;
+    /// Exchange the code of GitHub's manifest flow for the App's key and webhook secret.
+    GITHUB_APP_CREATE: post "/github-app", Needs::Cluster, NewGithubApp => GithubStatus;
+    /// Forget the GitHub App. It stays at GitHub, and the connections that use it fail until they get a token.
+    GITHUB_APP_DELETE: delete "/github-app", Needs::Cluster, () => GithubStatus;
+    /// List the repositories on which the GitHub App is installed. The caller must administer all apps.
+    GITHUB_REPOSITORIES: get "/github-app/repositories", Needs::Some(Role::AppAdmin), () => GithubRepositories;
 
     /// Create an API token. Its secret is returned only in this response.
     TOKEN_CREATE: post "/tokens", Needs::Some(Role::AppRead), NewToken => MadeToken;

@@ -14,7 +14,7 @@ pub const DRAIN: Endpoint<(), ()> = Endpoint::put("/host/draining/:host");
 pub const UNDRAIN: Endpoint<(), ()> = Endpoint::delete("/host/draining/:host");
 /// Look the cluster's domains up in DNS, and compare them with the hosts.
 pub const DNS_CHECK: Endpoint<(), crate::entry::DnsCheck> = Endpoint::post("/host/dns-check");
-/// Send a request to the OpenID provider. The address must come from a `cluster-admin`, or from that provider.
+/// Send a request to the OpenID provider or to GitHub. The address must come from a `cluster-admin`, or from that provider.
 pub const FETCH: Endpoint<Fetch, Fetched> = Endpoint::post("/host/fetch");
 
 /// An HTTP request. Redirects are not followed.
@@ -26,6 +26,9 @@ pub struct Fetch {
     pub authorization: Option<Confidential>,
     /// A URL-encoded form, which makes the request a POST.
     pub form: Option<Confidential>,
+    /// A JSON document, which makes the request a POST.
+    #[serde(default)]
+    pub json: Option<String>,
     /// Extra CA certificates to trust, in PEM.
     pub ca: String,
 }

@@ -49,3 +49,6 @@ pub const WEBHOOK_ADD: Endpoint<String, ()> = Endpoint::post("/apps/:app/webhook
 
 /// A forge's webhook for the app with this id, at [`HOST`].
 pub const WEBHOOK: Endpoint<Raw, Raw> = Endpoint::post("/.hooks/:app");
+
+/// The name in the place of an app's id for the webhook of the GitHub App. No id has a dot.
+pub const GITHUB_HOOK: &str = ".github";

@@ -213,6 +213,9 @@ impl Walk<'_> {
                 row.value,
             )?)))?;
         }
+        if let Some(record) = crate::records::github::opened(self.controller)? {
+            self.add(&BackupObject::GithubApp(Box::new(record)))?;
+        }
         apps.iter().try_for_each(|app| self.work(app))?;
         for record in oldest_first(self.store, &api::objects::CONNECTIONS)? {
             if existing.contains(&record.app) {

@@ -146,6 +146,8 @@ CONNECTION_WEBHOOK added a webhook to the repository of {app}
 CONNECTION_PAUSE paused deployments from the repository of {app}
 CONNECTION_RESUME resumed deployments from the repository of {app}
 CONNECTION_APPROVE approved a pull request of {app}
+GITHUB_APP_CREATE created the GitHub App {}
+GITHUB_APP_DELETE removed the GitHub App {}
 TOKEN_CREATE created the token {}
 TOKEN_DELETE revoked the token {}
 USER_INVITE invited {}
@@ -241,7 +243,7 @@ mod tests {
     fn every_endpoint_that_changes_something_has_a_phrase() {
         // These only compute a response, or are written without an entry.
         let silent = "COMPOSE_PLAN PLAN NETWORK_PROBE REGISTRY_ACCESS JOB_SET JOB_ATTACH VOLUME_SET STACK_LAYER CONNECTION_STATE_SET \
-            PASSKEY_START SIGN_IN_PASSKEY_START SIGN_IN_OIDC_START";
+            APP_LOGIN_CREATE CONNECTION_TOKEN PASSKEY_START SIGN_IN_PASSKEY_START SIGN_IN_OIDC_START";
         let is_silent = |name| silent.split(' ').any(|other| other == name);
         let lacking = TABLE
             .iter()

@@ -59,7 +59,7 @@ pub(crate) fn apply(old: &ConnectionRecord, change: &ConnectionChange) -> Result
     // Otherwise an admin could send a token, which the API never shows, to a server of their own.
     if (&settings.url, &settings.api_url, &settings.ca) != (&old.settings.url, &old.settings.api_url, &old.settings.ca)
     {
-        new.token = None;
+        (new.token, settings.github_app) = (None, false);
         // A name that went with a token is no token itself.
         new.user.take_if(|user| old.token.as_ref().is_none_or(|token| token == user));
     }
@@ -75,6 +75,10 @@ pub(crate) fn apply(old: &ConnectionRecord, change: &ConnectionChange) -> Result
     if let Some(token) = change.token.map(|token| token.0).or(remote.password.filter(|_| !is_name)) {
         new.token = Some(token.trim().to_owned()).filter(|token| !token.is_empty()).map(Confidential);
     }
+    if change.github_app == Some(true) {
+        (new.token, new.user) = (None, None);
+    }
+    new.settings.github_app = change.github_app.unwrap_or(new.settings.github_app && new.token.is_none());
     new.known_hosts =
         change.known_hosts.unwrap_or_else(|| if is_same_server { old.known_hosts.clone() } else { String::new() });
     if new.settings.url != old.settings.url {
@@ -154,7 +158,7 @@ pub fn check(record: &ConnectionRecord) -> Result<(), ApiError> {
         && api.is_some_and(|api| api.user.is_none() && api.password.is_none());
     need(is_api, "api_url", "must be an https or http URL without a login")?;
     need(remote.project(settings.forge, &settings.api_url).is_some(), "url", "must end with OWNER/REPOSITORY")?;
-    need(!settings.wait_for_checks || record.token.is_some(), "wait_for_checks", "needs a token")
+    need(!settings.wait_for_checks || record.has_token(), "wait_for_checks", "needs a token")
         .map_err(|error| error.hint("give the token too; a change of the URL or the CA removes the stored one"))
 }
 

@@ -108,6 +108,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         | BackupObject::RouteTimeouts(_)
         | BackupObject::NameServers { .. }
         | BackupObject::Oidc(_)
+        | BackupObject::GithubApp(_)
         | BackupObject::Sink(_)
         | BackupObject::User(_)
         | BackupObject::Key(_)

@@ -155,6 +155,8 @@ pub enum BackupObject {
     Sink(Sink),
     /// An alert destination.
     AlertDestination(Box<crate::alerts::DestinationRecord>),
+    /// The GitHub App.
+    GithubApp(Box<super::GithubAppRecord>),
     /// A user.
     User(Box<crate::users::UserRecord>),
     /// An SSH key.

@@ -63,6 +63,9 @@ pub struct ConnectionSettings {
     pub bots: Option<BotPolicy>,
     /// Whether commits get no status. Pull requests still get their comment.
     pub no_statuses: bool,
+    /// Whether the cluster's GitHub App takes the place of a token, a deploy key and a webhook.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub github_app: bool,
 }
 
 /// A request to connect an app, or to change its connection. Absent fields keep their values.
@@ -97,6 +100,10 @@ pub struct ConnectionChange {
     /// Whether commits get no status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_statuses: Option<bool>,
+    /// Whether to use the cluster's GitHub App, which needs a caller who administers all apps. Default for a new `https` URL
+    /// without a token: if the caller may, and the App is installed on the repository.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub github_app: Option<bool>,
 }
 
 /// An app's connection.
@@ -104,7 +111,7 @@ pub struct ConnectionChange {
 pub struct Connection {
     /// The settings.
     pub settings: ConnectionSettings,
-    /// Whether a token is stored. Statuses, checks and pull requests need one.
+    /// Whether a token is stored, or comes from the GitHub App. Statuses, checks and pull requests need one.
     pub has_token: bool,
     /// The public deploy key, if the URL is one for SSH.
     pub deploy_key: Option<String>,
@@ -209,7 +216,13 @@ impl ConnectionRecord {
     /// Whether the forge's API can be used, for statuses, checks and pull requests.
     #[must_use]
     pub fn has_api(&self) -> bool {
-        self.settings.forge != ForgeKind::Git && self.token.is_some()
+        self.settings.forge != ForgeKind::Git && self.has_token()
+    }
+
+    /// Whether it has a token of its own, or gets one from the GitHub App.
+    #[must_use]
+    pub fn has_token(&self) -> bool {
+        self.token.is_some() || self.settings.github_app
     }
 
     /// The owner for which its secrets are sealed. It is not the app, whose users can have values opened for their jobs.

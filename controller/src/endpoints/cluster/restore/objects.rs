@@ -76,6 +76,7 @@ pub(crate) fn restore(controller: &Controller, call: &Call, object: &BackupObjec
         BackupObject::RouteTimeouts(timeouts) => route_timeouts::restore(controller, call, *timeouts),
         BackupObject::Connection(record, state) => target.connection(record, state),
         BackupObject::User(user) => crate::endpoints::access::users::restore(controller, call, user),
+        BackupObject::GithubApp(record) => crate::endpoints::github::restore(controller, call, record),
         BackupObject::Oidc(record) => oidc::restore(controller, call, record),
         BackupObject::LogRetention(retention) => log_retention::restore(controller, call, *retention),
         BackupObject::Sink(sink) => target.sink(sink),
