@@ -89,7 +89,7 @@ pub struct LoginCredential {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LoginProof {
-    /// The SHA-256 of a token, in hexadecimal.
+    /// The SHA-256 of the part of a token after its id, in hexadecimal.
     Digest(String),
     /// The Ed25519 key that verifies a session's cookies, in base64url.
     PublicKey(String),

@@ -123,10 +123,11 @@ impl Verifier {
     }
 
     fn verify_token(&self, token: &str) -> Option<Arc<LoginCredential>> {
-        let credential = self.credential(token.strip_prefix(TOKEN_MARK)?.split_once('_')?.0)?;
+        let (id, secret) = token.strip_prefix(TOKEN_MARK)?.split_once('_')?;
+        let credential = self.credential(id)?;
         let LoginProof::Digest(expected) = &credential.proof else { return None };
         let mut given = [0; 64];
-        HEXLOWER.encode_mut(&Sha256::digest(token), &mut given);
+        HEXLOWER.encode_mut(&Sha256::digest(secret), &mut given);
         (given == expected.as_bytes()).then(|| Arc::clone(credential))
     }
 
