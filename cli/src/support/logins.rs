@@ -104,7 +104,11 @@ impl Cluster {
         let connector = Connector::pinned(is_right, self.pin.clone().into_bytes()).to(rpc::tls::HTTP);
         let addresses = self.address.split(',').map(str::to_owned).collect();
         let client = Client::remote(&Remote::new(addresses, connector)).patience(CONTROLLER_PATIENCE);
-        client.header("Authorization", format!("Bearer {}", self.token))
+        // A login in progress has no token yet.
+        match self.token.as_str() {
+            "" => client,
+            token => client.header("Authorization", format!("Bearer {token}")),
+        }
     }
 }
 
