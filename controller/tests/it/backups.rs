@@ -36,7 +36,7 @@ fn release(cluster: &Gallery, slug: &str, env: Value) -> Release {
 }
 
 /// A cluster with every kind of object, and the current release of its app `blog`.
-fn furnished() -> (Gallery, Release) {
+pub(crate) fn furnished() -> (Gallery, Release) {
     let cluster = Gallery::new();
     let world = &cluster.world;
     world.app("blog");

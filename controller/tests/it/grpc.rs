@@ -18,7 +18,7 @@ use crate::openapi::content;
 use crate::permissions::{outside, token};
 use crate::world::{LIMIT, World};
 
-const WEB: (&str, &str) = ("Content-Type", "application/grpc-web+proto");
+pub(crate) const WEB: (&str, &str) = ("Content-Type", "application/grpc-web+proto");
 
 /// A `StreamAppsRequest` with `stream_updates`.
 const UPDATES: &[u8] = b"\x28\x01";
@@ -27,22 +27,22 @@ fn socket(world: &World) -> PathBuf {
     api::paths::sockets_here(world.dir.path(), OUTSIDE).remove(0)
 }
 
-fn framed(message: &[u8]) -> Vec<u8> {
+pub(crate) fn framed(message: &[u8]) -> Vec<u8> {
     [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat()
 }
 
-fn post(client: &Client, method: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
+pub(crate) fn post(client: &Client, method: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
     client.ask(&Method::Post, &format!("/flynn.api.v1.Controller/{method}"), headers, Body::Bytes(body)).unwrap().1
 }
 
-fn body(mut response: Response) -> Vec<u8> {
+pub(crate) fn body(mut response: Response) -> Vec<u8> {
     let mut body = Vec::new();
     response.read_to_end(&mut body).unwrap();
     body
 }
 
 /// Wait for the end of a call.
-fn status(response: Response) -> u8 {
+pub(crate) fn status(response: Response) -> u8 {
     if let Some(status) = response.head.headers.get_str("grpc-status") {
         return status.parse().unwrap();
     }

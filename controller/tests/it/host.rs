@@ -93,6 +93,9 @@ pub(crate) fn start(run_dir: &Path, store: &StoreClient, shutdown: &Shutdown) ->
         });
     let service = crate::host_storage::with_storage(service, store, record);
     let provider = run_dir.join(PROVIDER);
+    let outside = run_dir.to_path_buf();
+    let service = service
+        .on(&api::operator::FETCH, move |_, _, request| Ok(crate::identity_providers::respond(&outside, &request)));
     let service = service.raw(&CONNECT, move |_, call, exchange| {
         if call.param(0) != "databases-web" {
             return Err(ApiError::retryable(

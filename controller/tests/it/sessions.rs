@@ -11,7 +11,7 @@ use types::access::Role;
 use crate::permissions::{outside, token};
 use crate::world::{World, refusal};
 
-fn install(world: &World) {
+pub(crate) fn install(world: &World) {
     let app = SystemApp { name: APP.parse().unwrap(), ..crate::system::router(&["slipway", APP]) };
     install_system_app(&world.store, &app).unwrap();
     let domain = world.client.call(&endpoints::STATUS, &[], &()).unwrap().data.domain;
@@ -28,11 +28,11 @@ fn client(world: &World, secret: &str) -> Client {
     outside(world.dir.path(), secret)
 }
 
-fn sign_in(world: &World, parent: &Client) -> Result<Client, CallError> {
+pub(crate) fn sign_in(world: &World, parent: &Client) -> Result<Client, CallError> {
     Ok(client(world, &parent.call(&endpoints::SESSION_CREATE, &[], &NewSession::default())?.secret.0))
 }
 
-fn works(session: &Client) -> bool {
+pub(crate) fn works(session: &Client) -> bool {
     match session.call(&endpoints::WHOAMI, &[], &()) {
         Err(CallError::Refused(error)) if error.code == Code::Unauthorized => false,
         result => !result.unwrap().name.is_empty(),

@@ -1,0 +1,143 @@
+//! OpenID Connect against imitations of the ways in which providers differ. `testbed` has two real ones.
+
+use std::path::Path;
+
+use api::controller::{self as endpoints, OidcSignIn};
+use api::dashboard::OIDC_PATH;
+use api::keyring::Confidential;
+use api::operator::{Fetch, Fetched};
+use api::users::USERS;
+use data_encoding::BASE64URL_NOPAD;
+use rpc::Client;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use types::{ApiError, Fault};
+
+use crate::people::{self, ORIGIN, log_in, send};
+use crate::permissions::outside;
+use crate::sessions::works;
+use crate::world::{World, refusal};
+
+const ISSUER: &str = "https://id.example.org";
+const GOOGLE: &str = "https://accounts.google.com";
+
+/// The file with the provider's next responses: `claims` of the ID token, user `info`, and whether it `wants_basic`.
+const SCRIPT: &str = "provider.json";
+
+/// The provider, as the test host's daemon reaches it.
+pub(crate) fn respond(run_dir: &Path, request: &Fetch) -> Fetched {
+    let script: Value =
+        serde_json::from_slice(&std::fs::read(run_dir.join(SCRIPT)).unwrap_or_default()).unwrap_or_default();
+    let issuer = if request.url.starts_with(GOOGLE) { GOOGLE } else { ISSUER };
+    let (status, body) = match request.url.strip_prefix(issuer).unwrap_or_default() {
+        "/.well-known/openid-configuration" => (
+            200,
+            json!({
+                "issuer": issuer, "authorization_endpoint": format!("{issuer}/auth"), "token_endpoint": format!("{issuer}/token"),
+                "userinfo_endpoint": format!("{issuer}/info"), "token_endpoint_auth_methods_supported": ["client_secret_basic", "client_secret_post"],
+            }),
+        ),
+        "/token" if script["wants_basic"] == true && request.authorization.is_none() => {
+            (401, json!({ "error": "invalid_client" }))
+        }
+        "/token" => {
+            let nonce = BASE64URL_NOPAD.encode(&Sha256::digest("verifier"));
+            let mut claims = json!({ "iss": issuer, "aud": "slipway", "nonce": nonce, "exp": os::clock::wall().unix_millis() / 1_000 + 600 });
+            claims.as_object_mut().unwrap().extend(script["claims"].as_object().unwrap().clone());
+            (
+                200,
+                json!({ "access_token": "a", "id_token": format!("e30.{}.c2ln", BASE64URL_NOPAD.encode(claims.to_string().as_bytes())) }),
+            )
+        }
+        "/info" if script["info"].is_object() => (200, script["info"].clone()),
+        "/info" => (200, json!({ "sub": script["claims"]["sub"] })),
+        _ => (404, Value::Null),
+    };
+    Fetched { status, body: Confidential(body.to_string()) }
+}
+
+/// A cluster whose controller reaches the provider through the daemon of its own host.
+fn world(apps: &[&str]) -> World {
+    let world = people::world(apps);
+    let daemon = api::paths::host_socket_of(world.dir.path(), &crate::host::HOST.parse().unwrap());
+    std::os::unix::fs::symlink(daemon, world.dir.path().join("host.sock")).unwrap();
+    world
+}
+
+fn set_up(world: &World, issuer: &str, trust_addresses: bool) {
+    let rules = json!([{ "users": "*@example.org", "role": "app-deploy" }]);
+    let settings = json!({ "issuer": issuer, "client_id": "slipway", "client_secret": "s", "trust_addresses": trust_addresses, "rules": rules });
+    send(&world.client, "PUT /oidc", &settings).unwrap();
+}
+
+fn sign_in(world: &World, script: &Value) -> Result<Client, ApiError> {
+    std::fs::write(world.dir.path().join(SCRIPT), script.to_string()).unwrap();
+    let [code, verifier] = ["code", "verifier"].map(|text| Confidential(text.into()));
+    let request = OidcSignIn { redirect_uri: format!("{ORIGIN}{OIDC_PATH}"), code, verifier, client: String::new() };
+    Ok(outside(
+        world.dir.path(),
+        &outside(world.dir.path(), "").call(&endpoints::SIGN_IN_OIDC, &[], &request)?.secret.0,
+    ))
+}
+
+fn claims(name: &str, more: &Value) -> Value {
+    let mut claims = json!({ "sub": name, "email": format!("{name}@example.org") });
+    claims.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    claims
+}
+
+#[test]
+fn address_rule_follows_what_each_provider_says_about_verification() {
+    let world = &world(&[]);
+    set_up(world, ISSUER, false);
+    let verified = json!({ "email_verified": true });
+    // Okta has the flag only in the user info. It must be about the same address.
+    sign_in(world, &json!({ "claims": claims("okta", &json!({})), "info": claims("okta", &verified) })).unwrap();
+    let other = json!({ "sub": "mixed", "email": "private@example.net", "email_verified": true });
+    assert!(sign_in(world, &json!({ "claims": claims("mixed", &json!({})), "info": other })).is_err());
+    // Authelia's clients are registered for one way to send the secret.
+    sign_in(world, &json!({ "claims": claims("authelia", &verified), "wants_basic": true })).unwrap();
+
+    // Entra sends no flag, and authentik sends false.
+    let unverified = [claims("entra", &json!({})), claims("authentik", &json!({ "email_verified": false }))]
+        .map(|claims| json!({ "claims": claims }));
+    for script in &unverified {
+        let error = sign_in(world, script).unwrap_err();
+        assert!(error.message.contains("verified"), "{error}");
+    }
+    set_up(world, ISSUER, true);
+    assert!(unverified.iter().all(|script| works(&sign_in(world, script).unwrap())));
+
+    set_up(world, GOOGLE, false);
+    assert!(sign_in(world, &json!({ "claims": claims("private", &verified) })).is_err());
+    sign_in(world, &json!({ "claims": claims("managed", &json!({ "email_verified": true, "hd": "example.org" })) }))
+        .unwrap();
+}
+
+#[test]
+fn access_from_a_provider_follows_its_rules_and_lapses() {
+    let world = &world(&["blog"]);
+    set_up(world, ISSUER, false);
+    let kim = json!({ "claims": claims("kim", &json!({ "email_verified": true, "groups": ["ops"] })) });
+    let terminal = log_in(world, &sign_in(world, &kim).unwrap());
+    let role = || terminal.call(&endpoints::WHOAMI, &[], &()).map(|who| who.grant.role.as_str());
+    assert_eq!(role().unwrap(), "app-deploy");
+    send(
+        &world.client,
+        "PUT /oidc/rules",
+        &json!({ "add": { "users": "group:ops", "role": "app-admin", "apps": ["blog"] } }),
+    )
+    .unwrap();
+    assert_eq!(role().unwrap(), "app-admin");
+
+    let mut user = USERS.select(&world.store, Some).unwrap().remove(0);
+    user.value.identity.as_mut().unwrap().confirmed_ms -= 400 * 86_400_000;
+    USERS.put(&world.store, &[&user.id], &user.value, None).unwrap();
+    assert_eq!(testkit::codes::record(refusal(role()).fault()), Fault::AccessLapsed);
+    // The provider has taken the group away.
+    sign_in(world, &json!({ "claims": claims("kim", &json!({ "email_verified": true, "groups": [] })) })).unwrap();
+    assert_eq!(role().unwrap(), "app-deploy");
+
+    world.client.call(&endpoints::USER_DELETE, &["kim@example.org"], &()).unwrap();
+    assert!(sign_in(world, &kim).is_err() && !works(&terminal), "the provider admits nobody who was removed");
+}
