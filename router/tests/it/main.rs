@@ -5,6 +5,7 @@ mod admin;
 mod causes;
 mod exchange;
 mod flood;
+mod login;
 mod ordinary;
 mod peers;
 mod policy;
