@@ -27,6 +27,8 @@ cargo xtask bench NAME
                   3, 2, 1, 3 members and a major upgrade under writes; a restore of 5 GB beside a plain copy
   router [--rounds N] [--row PART]
                   our router, and the HAProxy and nginx on the PATH, one worker each
+  router login [--rounds N]
+                  our router in a one-host cluster, for a route with a login beside an open one
   router cluster [--rounds N]
                   our router in a one-host cluster with its access log, beside a standalone one without
   router differential

@@ -49,7 +49,8 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
     };
     let _ = os::file::allow_open();
     match args.first().copied() {
-        Some("cluster") => return cluster::run(number("--rounds", 15)?),
+        Some("cluster") => return cluster::run(cluster::against_standalone, number("--rounds", 15)?),
+        Some("login") => return cluster::run(cluster::with_login, number("--rounds", 15)?),
         Some("differential") => return differential::run(),
         _ => load::pin(1)?,
     }

@@ -6,9 +6,11 @@ use std::fs::{self, File};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use api::controller as endpoints;
 use api::discovery::{INSTANCES, Instance};
 use nix::sched::{CloneFlags, setns};
 use serde_json::json;
+use sha2::{Digest as _, Sha256};
 use store_client::StoreClient;
 use testbed::cluster::{Cluster, HTTP_PORT, Options};
 use testbed::shell;
@@ -19,16 +21,27 @@ use crate::quantile;
 
 const TURN: Duration = Duration::from_secs(1);
 
-pub(super) fn run(rounds: usize) -> Result<()> {
+/// A cluster's router, with the backend of its app `bench`.
+pub(super) struct Setup<'a> {
+    cluster: &'a Cluster,
+    bench: Bench,
+    router: u32,
+    /// The processes that store its access log.
+    log_path: [u32; 2],
+    workers: usize,
+}
+
+pub(super) fn run(measure: fn(Setup<'_>, usize) -> Result<()>, rounds: usize) -> Result<()> {
     let workers = std::thread::available_parallelism()?.get();
     let mut cluster = Cluster::start(Options::default());
     // On a thread of its own, because it leaves this network namespace.
-    let measured = std::thread::scope(|scope| scope.spawn(|| measure(&cluster, workers, rounds)).join().unwrap());
+    let measured =
+        std::thread::scope(|scope| scope.spawn(|| measure(set_up(&cluster, workers)?, rounds)).join().unwrap());
     cluster.purge();
     measured
 }
 
-fn measure(cluster: &Cluster, workers: usize, rounds: usize) -> Result<()> {
+fn set_up(cluster: &Cluster, workers: usize) -> Result<Setup<'_>> {
     let _ = cluster.slipway(&["create", "bench", "--no-remote"]).ok();
     let _ = cluster.slipway(&["route", "add", "r0.example", "--app", "bench"]).ok();
     let router = process("router")?;
@@ -39,10 +52,61 @@ fn measure(cluster: &Cluster, workers: usize, rounds: usize) -> Result<()> {
     }
     setns(File::open(format!("/run/netns/{}", cluster.net.name))?, CloneFlags::CLONE_NEWNET)?;
     pin(1)?;
-    let mut bench = Bench::new()?;
+    let bench = Bench::new()?;
     let instance = Instance::up("bench-web".parse()?, "bench-00000000".parse()?, format!("127.0.0.1:{}", bench.port()));
     let store = StoreClient::new(&api::paths::store_socket(&cluster.path("run")));
     INSTANCES.put(&store, &["bench-web", "bench-00000000"], &instance, None)?;
+    Ok(Setup { cluster, bench, router, log_path, workers })
+}
+
+/// The cost of a login: the same requests to an open route, and with a cookie or a token to one that has a login.
+pub(super) fn with_login(Setup { cluster, mut bench, router, .. }: Setup<'_>, rounds: usize) -> Result<()> {
+    let _ = cluster.slipway(&["route", "add", "closed.localhost", "login=on", "--app", "bench"]).ok();
+    let token = cluster.token("app-read", Some("bench"));
+    let api = |secret: &str| {
+        rpc::Client::service(&cluster.path("run"), endpoints::OUTSIDE)
+            .header("Authorization", format!("Bearer {secret}"))
+    };
+    let session = api(&token).call(&endpoints::SESSION_CREATE, &[], &endpoints::NewSession::default())?.secret.0;
+    let nonce = "n".repeat(24);
+    let nonce_digest = data_encoding::BASE64URL_NOPAD.encode(&Sha256::digest(&nonce));
+    let url = api(&session)
+        .call(
+            &endpoints::APP_LOGIN_CREATE,
+            &[],
+            &endpoints::NewAppLogin { url: "http://closed.localhost/".into(), nonce_digest },
+        )?
+        .0;
+    let (signed, _) = url.split_once('?').and_then(|(_, query)| query.rsplit_once('.')).context("no signature")?;
+    let logins = [format!("Cookie: __Host-slipway-login={signed}.{nonce}"), format!("Authorization: Bearer {token}")];
+    for login in &logins {
+        let args = ["-fsS", "--noproxy", "*", "-m", "1", "-H", login, "http://closed.localhost/1"];
+        // Nothing answers before the first round, so a request that has passed runs into curl's limit.
+        testkit::wait_until("the login", Duration::from_secs(30), || {
+            (cluster.inside("curl", &args).code == 28).then_some(())
+        });
+    }
+    let closed =
+        logins.map(|login| Row { fields: Some(format!("Host: closed.localhost\r\n{login}\r\n").leak()), ..Row::KEPT });
+    let (member, rows) =
+        (Proxy::attach(router, ([127, 0, 0, 1], HTTP_PORT).into())?, [Row::KEPT, closed[0], closed[1]]);
+    let mut ratios = [Vec::new(), Vec::new()];
+    for round in 0..rounds {
+        let mut costs = [0.0; 3];
+        for turn in (0..3).map(|turn| (round + turn) % 3) {
+            costs[turn] = bench.run(&rows[turn..=turn], &member, TURN)?.cpu_micros;
+        }
+        ratios.iter_mut().zip(&costs[1..]).for_each(|(ratios, cost)| ratios.push(cost / costs[0]));
+    }
+    println!("CPU time of the router for 1 KiB in {rounds} rounds; medians of login / open route:");
+    println!("  with a cookie   {:.2}\n  with a token    {:.2}", quantile(&ratios[0], 0.5), quantile(&ratios[1], 0.5));
+    Ok(())
+}
+
+pub(super) fn against_standalone(
+    Setup { cluster, mut bench, router, log_path, workers }: Setup<'_>,
+    rounds: usize,
+) -> Result<()> {
     let alone = Proxy::start_with(Who::Slipway, bench.port(), |plan| plan["workers"] = json!(workers))?;
     let member = Proxy::attach(router, ([127, 0, 0, 1], HTTP_PORT).into())?;
     let (mut own, mut whole, mut rates, mut requests) = (Vec::new(), Vec::new(), Vec::new(), 0);

@@ -47,6 +47,8 @@ pub(crate) struct Row {
     pub(crate) is_socket: bool,
     /// So many host names are asked for in turn.
     pub(crate) hosts: usize,
+    /// The `Host` field and any others, in the place of those names.
+    pub(crate) fields: Option<&'static str>,
     /// With HTTP/2, the number of requests that a client sends together, as for the parts of a page. Otherwise 0.
     pub(crate) h2_streams: usize,
 }
@@ -61,6 +63,7 @@ impl Row {
         upload: 0,
         is_socket: false,
         hosts: 1,
+        fields: None,
         h2_streams: 0,
     };
     pub(crate) const SOCKET: Row = Row { is_socket: true, answer: 100, ..Row::KEPT };
@@ -82,7 +85,8 @@ impl Row {
             0 => ("GET", String::from(if self.lasts == 1 { "Connection: close\r\n" } else { "" })),
             bytes => ("POST", format!("Content-Length: {bytes}\r\n")),
         };
-        format!("{method} /{} HTTP/1.1\r\nHost: r{}.example\r\n{more}\r\n", self.answer, serial % self.hosts)
+        let fields = self.fields.map_or_else(|| format!("Host: r{}.example\r\n", serial % self.hosts), str::to_owned);
+        format!("{method} /{} HTTP/1.1\r\n{fields}{more}\r\n", self.answer)
     }
 }
 
