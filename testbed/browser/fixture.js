@@ -64,6 +64,7 @@ run(async (browser) => {
   slipway(["alert", "add", "webhook", "https://hooks.example.test/in", "--app", "meanwhile"]);
   execFileSync("ssh-keygen", ["-q", "-t", "ed25519", "-N", "", "-C", MARKUP, "-f", `${source}/key`]);
   await act(page, "/access/keys/add", { key: readFileSync(`${source}/key.pub`, "utf8"), role: "app-deploy", apps: "blog" });
+  slipway("user invite kim-of-the-billing-team@subsidiary.example.test --role app-read --for blog");
   newToken("continuous-integration-of-the-billing-team", "app-deploy", LONG_NAME);
   assert.throws(() => slipway(["deploy", image, "--app", LONG_NAME, "--", "sh", "-c", 'echo "$0"; exit 3', MARKUP]));
 

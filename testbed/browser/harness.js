@@ -93,9 +93,9 @@ function newToken(name, role, app) {
 
 const settled = (app) => until(`the deployments of ${app}`, () => json(`deployments --app ${app}`).every((one) => ["complete", "failed"].includes(one.status)));
 
-/** Runs a test with Debian's Chromium, which can resolve no name but the cluster's. */
+/** Runs a test with Debian's Chromium, which can reach nothing but the cluster, and the test's own machine at the address PEER. */
 async function run(test) {
-  const rules = "MAP *.test 127.0.0.1, MAP *.localhost 127.0.0.1, MAP localhost 127.0.0.1, MAP * ~NOTFOUND";
+  const rules = "MAP *.test 127.0.0.1, MAP *.localhost 127.0.0.1, MAP localhost 127.0.0.1, MAP * ~NOTFOUND" + (process.env.PEER ? `, EXCLUDE ${process.env.PEER}` : "");
   const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: [`--host-resolver-rules=${rules}`, "--no-proxy-server"] });
   try {
     await test(browser);

@@ -1,11 +1,7 @@
 // Visits every page and opens every kind of dialog: accessibility in both themes, a phone's width, users' text, and the CLI commands.
-// With SCREENSHOTS set to a directory, it also saves pictures.
 const { spawnSync } = require("node:child_process");
-const { source: axe } = require("axe-core");
 const { MARKUP, assert, declared, matches, newPage, run, signIn } = require("./harness");
-
-const WIDE = { width: 1280, height: 860 };
-const PHONE = { width: 375, height: 740 };
+const { faults, inspect } = require("./inspect");
 
 /** Pages that no link of blog or of the cluster leads to, or that differ by their query. */
 const MORE = [
@@ -19,6 +15,7 @@ const MORE = [
   "/apps/blog/logs?requests=1",
   "/apps/blog/logs?type=gone",
   "/new?from=compose",
+  "/github?server=github.com",
   "/apps/shop-web/project",
   "/apps/notes",
   "/?system=1",
@@ -44,37 +41,6 @@ const SHOWN = [
   ["/sessions", "<img src=x"],
 ];
 
-const faults = [];
-
-async function screenshot(page, name, isWhole) {
-  const path = `${process.env.SCREENSHOTS}/${name.replace(/[^\w-]+/g, "_").slice(0, 90)}.png`;
-  if (process.env.SCREENSHOTS) await page.screenshot({ path, fullPage: isWhole });
-}
-
-/** Checks the page as it is now, or only its open dialog. */
-async function inspect(page, name, part) {
-  await page.evaluate(`window.axe || (() => { ${axe} })()`);
-  for (const [colorScheme, size] of [["light", WIDE], ["dark", PHONE]]) {
-    await page.emulateMedia({ colorScheme });
-    await page.setViewportSize(size);
-    const { violations } = await page.evaluate((part) => window.axe.run(part ?? document, { resultTypes: ["violations"] }), part);
-    for (const { id, impact, nodes } of violations.filter((one) => ["serious", "critical"].includes(one.impact))) {
-      faults.push(`${name}, ${colorScheme}: ${impact} ${id}: ${nodes[0].html.slice(0, 200)}`);
-    }
-    const excess = await page.evaluate((part) => {
-      const element = document.querySelector(part ?? "html");
-      return element.scrollWidth - element.clientWidth;
-    }, part);
-    if (excess > 0) faults.push(`${name} scrolls sideways by ${excess} px at ${size.width} px`);
-    const hidden = await page.locator("nav a:visible").evaluateAll((links) => links.filter((link) => link.getBoundingClientRect().right > innerWidth).length);
-    if (hidden) faults.push(`${name} has ${hidden} tabs off the screen at ${size.width} px`);
-    await screenshot(page, `${colorScheme}${name}`, !part);
-  }
-  if (await page.locator("#injected").count()) faults.push(`${name} has a user's markup`);
-  const text = await page.innerText("body");
-  if (text.includes("\x1b") || /\b(undefined|None|NaN)\b/.test(text)) faults.push(`${name} has an escape or a missing value`);
-}
-
 /** Checks that a shell can read a command, and that the CLI knows its words and flags. */
 function checkCommand(command) {
   const examples = { TIME: "2026-01-01T00:00:00Z", URL: "https://example.test/a.git", DOMAIN: "example.test" };
@@ -93,7 +59,8 @@ run(async (browser) => {
   const queue = ["/", ...MORE];
   const dialogs = new Set();
   const commands = new Set();
-  left.delete("/");
+  // people.js has the pages that only the CLI leads to.
+  ["/", "/device", "/confirm/:confirmation"].forEach((pattern) => left.delete(pattern));
   for (const path of queue) {
     const status = (await page.goto(path)).status();
     if (status !== 200) faults.push(`${path}: status ${status}: ${await page.innerText("main")}`);
@@ -142,7 +109,7 @@ run(async (browser) => {
   assert.equal((await page.goto(`/apps/${encodeURIComponent(MARKUP)}`)).status(), 404);
   await inspect(page, "/not-found");
   const stranger = await newPage(browser, { baseURL: page.origin });
-  for (const path of ["/sign-in", "/sign-in/link"]) {
+  for (const path of ["/sign-in", "/sign-in/link", "/sign-in/invitation?code=ABCD"]) {
     await stranger.goto(path);
     await inspect(stranger, path);
   }

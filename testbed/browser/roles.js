@@ -3,11 +3,17 @@ const { execFileSync } = require("node:child_process");
 const { readFileSync, renameSync } = require("node:fs");
 const { act, assert, declared, json, matches, newToken, post, run, settled, signIn, slipway, until } = require("./harness");
 
-const ROLES = ["app-read", "app-deploy", "app-admin", "cluster-admin"];
-const [READ, DEPLOY, ADMIN, CLUSTER] = ROLES.keys();
+const ROLES = ["app-read", "app-preview", "app-deploy", "app-admin", "cluster-admin"];
+const [READ, , DEPLOY, ADMIN, CLUSTER] = ROLES.keys();
 
 /** The pages that need more than app-read. The tokens below cluster-admin are for one app, so they cannot create another. */
-const PAGES = { "/new": CLUSTER, "/new/catalog": CLUSTER, "/apps/:app/run": DEPLOY, "/hosts": CLUSTER, "/hosts/:host": CLUSTER, "/backups": CLUSTER, "/alerts": ADMIN, "/access": ADMIN, "/audit": ADMIN };
+const PAGES = {
+  "/apps/:app/run": DEPLOY, "/apps/:app/jobs/:job/terminal": DEPLOY, "/alerts": ADMIN, "/access": ADMIN, "/audit": ADMIN, "/people": ADMIN,
+  "/new": CLUSTER, "/new/catalog": CLUSTER, "/hosts": CLUSTER, "/hosts/:host": CLUSTER, "/backups": CLUSTER, "/people/:user": CLUSTER, "/github": CLUSTER,
+};
+
+/** The actions that need a person or another site, and that no token can do. people.js and github.js do them. */
+const NEED_MORE = ["/account/passkeys/start", "/account/passkeys/add", "/account/passkeys/:passkey/remove", "/device/approve", "/confirm/:confirmation/approve", "/github/create", "/github/remove"];
 
 const BLOG = "/apps/blog";
 const first = (list) => json(list)[0];
@@ -48,6 +54,7 @@ function actions(root, database) {
     [`${BLOG}/tasks/report/run`, DEPLOY],
     [`${BLOG}/run`, DEPLOY, { command: "true" }],
     [`${BLOG}/domains/add`, ADMIN, { domain: "role.example.test" }],
+    async () => [(await target(`${BLOG}/domains`, "li:has-text('role.example.test')")).replace(/remove$/, "login"), ADMIN, { login: "on", exempt: "/up" }],
     async () => [await target(`${BLOG}/domains`, "li:has-text('role.example.test')"), ADMIN, { confirm: "role.example.test" }],
     [`${BLOG}/maintenance/on`, ADMIN],
     [`${BLOG}/databases/add`, ADMIN, { provider: "postgres", plan: "none" }, /plan/],
@@ -107,12 +114,20 @@ function actions(root, database) {
       const path = await target("/alerts", "li:has-text('role.example.test')");
       return [path, ADMIN, { confirm: path.split("/")[2] }];
     },
-    ["/access/tokens/add", ADMIN, { name: "role-token", role: "app-read", apps: "blog" }],
-    async () => [await target("/access", "li:has-text('role-token')"), ADMIN, { confirm: "role-token" }],
-    ["/access/keys/add", ADMIN, { key: readFileSync(`${key}.pub`, "utf8"), role: "app-deploy", apps: "blog" }],
-    async () => [await target("/access", "li:has-text('role-key')"), ADMIN, { confirm: "role-key" }],
+    ["/people/invite", CLUSTER, { name: "lee", role: "app-read", apps: "shop-web" }],
+    ["/people/lee/grant", ADMIN, { role: "app-deploy", apps: "blog" }],
+    ["/people/lee/revoke", ADMIN, { apps: "blog" }],
+    ["/people/lee/remove", CLUSTER, { confirm: "lee" }],
+    ["/access/tokens/add", READ, { name: "role-token", role: "app-read", apps: "blog" }],
+    async () => [await target("/access", "li:has-text('role-token')"), READ, { confirm: "role-token" }],
+    ["/access/keys/add", READ, { key: readFileSync(`${key}.pub`, "utf8"), role: "app-read", apps: "blog" }],
+    async () => [await target("/access", "li:has-text('role-key')"), READ, { confirm: "role-key" }],
     () => [`/sessions/${json("dashboard sessions").find((one) => one.client.includes("<img")).id}/revoke`, CLUSTER],
-    [`${BLOG}/delete`, ADMIN, { confirm: "blog" }],
+    [`${BLOG}/protection/on`, ADMIN],
+    () => {
+      slipway("apps unprotect blog");
+      return [`${BLOG}/delete`, ADMIN, { confirm: "blog" }];
+    },
   ];
 }
 
@@ -164,10 +179,10 @@ run(async (browser) => {
   }
 
   const database = (await get(root, `${BLOG}/databases`)).links.find((link) => /\/databases\/./.test(link)).split("/").pop();
-  const values = { app: "blog", job: "web", release: "v1", build: first("builds --app blog").id, resource: database, host: "host1" };
+  const values = { app: "blog", job: "web", release: "v1", build: first("builds --app blog").id, resource: database, host: "host1", user: first("user").name };
   const needOfPage = (path) => PAGES[Object.keys(PAGES).find((pattern) => matches(pattern, path))] ?? READ;
   const offered = [];
-  for (const pattern of declared("pages.rs")) {
+  for (const pattern of declared("pages.rs").filter((pattern) => !pattern.startsWith("/confirm/"))) {
     const path = pattern.replace(/:(\w+)/g, (_, name) => values[name]);
     for (const [role, page] of owners.entries()) {
       const { status, forms, links, html } = await get(page, path);
@@ -212,6 +227,9 @@ run(async (browser) => {
     }
     tries += ROLES.length - need;
   }
-  assert.deepEqual([...left], [], "these actions are not tested");
+  assert.deepEqual([...left].sort(), [...NEED_MORE].sort(), "these actions are not tested");
+  for (const path of NEED_MORE) {
+    for (const page of owners) assert((await post(page, path.replaceAll(":", ""), { code: "ABCD-EFGH-2345" })).error, `${path} as ${page.user}`);
+  }
   console.log(`${tries} tries of ${declared("actions.rs").length} actions`);
 });

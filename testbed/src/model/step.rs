@@ -76,6 +76,10 @@ pub enum Step {
     ToggleDomain(Name),
     /// Create a token for the app, or revoke it.
     ToggleToken(Name),
+    /// Invite a user for the app, change their role, give them a token, and remove them.
+    Employ(Name, u32),
+    /// Protect the app, and lift that. In between, no token can delete it.
+    Protect(Name),
     /// Push a branch with this code, or end its preview.
     TogglePreview(Name, u32),
     /// Give its preview new data.
@@ -145,6 +149,8 @@ pub enum Step {
 pub enum Caller {
     /// A token with `app-read` for all apps.
     Reader,
+    /// A token with `app-preview` for all apps.
+    Contractor,
     /// A token with `app-deploy` for all apps.
     Deployer,
     /// A token with `app-admin` for all apps.
@@ -190,6 +196,8 @@ pub(super) enum Action {
     Cli(String),
     /// The same for a command that may fail.
     Attempt(String),
+    /// The same for a command that every token must be refused.
+    Refused(String),
     Push {
         app: Name,
         branch: &'static str,
@@ -212,7 +220,7 @@ pub(super) enum Action {
 
 impl Step {
     /// The number of features.
-    pub(super) const FEATURES: usize = 19;
+    pub(super) const FEATURES: usize = 20;
 
     /// The steps of a feature, the frequent ones twice. Feature 0 writes data and returns it to a backup, which must work with all others.
     pub(super) fn of_feature(feature: usize, app: Name, mark: u32, rng: &mut Rng) -> Vec<Step> {
@@ -248,6 +256,7 @@ impl Step {
             &[ToggleClock, RestoreVolume(app)],
             &[AddStandby(app), RemoveStandby(app), PromoteStandby(app)],
             &[SwitchRedis(app), ReplanRedis(app)],
+            &[Employ(app, mark), Protect(app)],
         ];
         all[feature].to_vec()
     }
@@ -276,6 +285,8 @@ impl Step {
             | TogglePort(app)
             | ToggleDomain(app)
             | ToggleToken(app)
+            | Employ(app, _)
+            | Protect(app)
             | RestoreSnapshot(app)
             | RestoreVolume(app)
             | MoveVolume(app)
@@ -326,13 +337,34 @@ impl Step {
     }
 }
 
+fn employment(app: Name, mark: u32) -> Vec<Action> {
+    let user = format!("u{mark}");
+    let lines = [
+        format!("user invite {user} --role app-preview --for {app}"),
+        format!("user grant {user} --role app-deploy --for {app}"),
+        format!("token create {user} --role app-deploy --for {app}"),
+        format!("user assign {user} --token {user}"),
+        format!("user revoke {user} --for {app}"),
+        format!("user remove {user} --yes"),
+    ];
+    lines.map(Action::Cli).into()
+}
+
+fn protection(app: Name) -> Vec<Action> {
+    let refused = [format!("delete {app} --yes"), format!("apps unprotect {app}")].map(Action::Refused);
+    [&[Action::Cli(format!("apps protect {app}"))], &refused[..], &[Action::Cli(format!("apps unprotect {app}"))]]
+        .concat()
+}
+
 impl Move {
     /// The step with a random caller and disturbance.
     pub(super) fn random(step: Step, rng: &mut Rng) -> Move {
         let has_role = step.role().is_some() && !matches!(step, Step::Push(..));
         // The least role that may, and the greatest that may not, are the ones that show a wrong boundary.
         let least = step.role().unwrap_or(Caller::Root);
-        let below = [Caller::Admin, Caller::Deployer, Caller::Reader].into_iter().find(|caller| *caller < least);
+        let below = [Caller::Admin, Caller::Deployer, Caller::Contractor, Caller::Reader]
+            .into_iter()
+            .find(|caller| *caller < least);
         let caller = match rng.below(8) {
             0 if has_role => below.unwrap_or(least),
             1..6 if has_role => least,
@@ -397,6 +429,8 @@ impl Move {
             }
             ToggleToken(_) if app.has_token => vec![global(&format!("token remove for-{}", app.id))],
             ToggleToken(_) => vec![global(&format!("token create for-{} --role app-read --for {name}", app.id))],
+            Employ(_, mark) => employment(name, mark),
+            Protect(_) => protection(name),
             TogglePreview(..) if app.has_preview => vec![cli("previews end try")],
             TogglePreview(_, code) => vec![cli("previews on"), push("try", code, false)],
             ResetPreview(_) => vec![cli("previews reset try")],
@@ -466,6 +500,7 @@ impl Move {
         };
         let line = |action| match action {
             Action::Cli(words) | Action::Attempt(words) => format!("slipway {words}"),
+            Action::Refused(words) => format!("slipway {words}  # with a token of each role"),
             Action::Push { app, branch, code, is_broken } => {
                 format!(
                     "git push {app} {branch}  # code {code}{}",

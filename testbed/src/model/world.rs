@@ -13,7 +13,7 @@ use testkit::{TempDir, wait_for};
 use self::terminal::Terminal;
 use super::observe::{self, PROJECT, View, WRITER};
 use super::state::State;
-use super::step::{Action, Disturbance, Move, Step};
+use super::step::{Action, Caller, Disturbance, Move, Step};
 use super::{Failure, Rule, Violation};
 use crate::cluster::Options;
 use crate::shell::Output;
@@ -178,6 +178,15 @@ impl World {
         self.commands += 1;
         let limit = if self.away.is_some() { PATIENCE } else { LIMIT };
         match action {
+            Action::Refused(words) => {
+                for caller in [Caller::Reader, Caller::Contractor, Caller::Deployer, Caller::Admin] {
+                    let words = Vec::from_iter(words.split(' '));
+                    let output = self.terminal.slipway(self.host(), Move { caller, ..one }, &words, limit);
+                    if output.code == 0 {
+                        return Err(broken(Rule::Access, &output));
+                    }
+                }
+            }
             Action::Cli(words) | Action::Attempt(words) => {
                 if one.step == Step::KillWriter {
                     let jobs = || {

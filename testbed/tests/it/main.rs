@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test stops at what it did not expect")]
 
 mod afar;
+mod agents;
 mod alerts;
 mod app_files;
 mod backups;
@@ -28,6 +29,7 @@ mod firewalls;
 mod first_run;
 mod first_settings;
 mod frameworks;
+mod github_app;
 mod heroku_apps;
 mod host_health;
 mod hosts;
@@ -41,6 +43,7 @@ mod metrics;
 mod model;
 mod moving;
 mod network_policy;
+mod people;
 mod permissions;
 mod postgres;
 mod preview_data;

@@ -45,6 +45,7 @@ fn cluster_commands_change_only_what_they_name_and_can_be_undone() {
     play(&[
         plain(&names),
         data,
+        plain(&[Create("shop", 1), Employ("shop", 2), Protect("shop"), Delete("shop")]),
         plain(&[ComposeUp, ComposeUp, ComposePromote, KillWriter]),
         plain(&[Create("shop", 1), TogglePreview("shop", 2), ResetPreview("shop")]),
     ]);

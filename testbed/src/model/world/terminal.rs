@@ -46,7 +46,8 @@ impl Terminal {
         let dir = host.path("model");
         let from = shell::root().join("testbed/tests/apps/model");
         let _ = shell::sh("cp", &["-r", from.to_str().unwrap(), dir.to_str().unwrap()]).ok();
-        let logins = ["app-read", "app-deploy", "app-admin"].map(|role| host.login(&[role, "--role", role]));
+        let logins =
+            ["app-read", "app-preview", "app-deploy", "app-admin"].map(|role| host.login(&[role, "--role", role]));
         let terminal = Terminal { dir, logins: logins.into() };
         let _ =
             shell::run(terminal.command(host, "git".as_ref()).args(["init", "--quiet", "--initial-branch=main"])).ok();
