@@ -423,7 +423,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway login 203.0.113.7 --browser", "approve the login in a browser, on any machine"),
     ("slipway login", "replace the token of the current cluster"),
     ("slipway logout", "a token from the browser is revoked, and any other stays valid"),
-    ("slipway mcp", "serve a coding agent, with the rights of your login or of SLIPWAY_TOKEN"),
+    ("slipway mcp", "serve a coding agent, with the rights of your login or SLIPWAY_API_TOKEN"),
     ("slipway whoami", "the name, role, apps and expiry of your token"),
     ("slipway audit -n 20", "the latest changes and their authors"),
     ("slipway audit --by ci --app blog", "one caller's changes to one app"),
