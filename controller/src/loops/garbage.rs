@@ -149,6 +149,9 @@ fn sweep(controller: &Controller, trimmed: &mut Option<Trimmed>) -> Result<(), A
     }
     credentials::remove_expired(controller, os::clock::wall())?;
     crate::records::protection::expire(&controller.store)?;
+    if trimmed.is_none_or(|last| os::clock::now() >= last.all_at) {
+        credentials::remove_stale_traces(&controller.store)?;
+    }
     trim_histories(controller, trimmed)?;
     garbage::artifacts::mark_all(controller)?;
     blob_store::remove_slugs(controller)?;

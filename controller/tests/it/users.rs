@@ -116,6 +116,25 @@ fn removal_ends_all_that_descends_from_a_user_and_lists_what_remains() {
 }
 
 #[test]
+fn traces_stay_while_their_app_can_come_back() {
+    let names = ["kept", "trashed", "purged"];
+    let mut world = people::world(&names);
+    let terminal = log_in(&world, &join(&world, "kim", Role::AppDeploy, &[]).browser);
+    let ids = names.map(|name| {
+        terminal.call(&endpoints::RELEASE, &[world.release(name, &["web"], &[("A", "b")]).id.as_str()], &()).unwrap();
+        world.app_id(name)
+    });
+    world.client.call(&endpoints::APP_DELETE, &["trashed"], &()).unwrap();
+    world.purge("purged");
+    let apps = |world: &World| api::users::TRACES.select(&world.store, |row| row.value.app).unwrap();
+    assert_eq!(apps(&world).len(), 3);
+    world.stop(0);
+    let _controller = world.spawn_in("h1-00000000-c1", Some(1));
+    let left = wait_until("the collection", LIMIT, || Some(apps(&world)).filter(|apps| apps.len() < 3));
+    assert!(left.len() == 2 && !left.contains(&ids[2]), "{left:?}");
+}
+
+#[test]
 fn token_of_the_team_names_its_descendants_and_takes_them_to_a_user() {
     let world = &people::world(&["blog"]);
     let family = |name: &str| {
