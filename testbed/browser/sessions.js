@@ -124,7 +124,7 @@ async function openIdConnect(browser) {
   async function enter(name) {
     const page = await newPage(browser, { baseURL: DASHBOARD });
     await page.goto("/sessions");
-    await page.getByRole("button", { name: "Sign in with" }).click();
+    await page.getByRole("button", { name: "Sign in with localhost" }).click();
     await page.fill("[name=user_name]", name);
     await page.fill("[name=password]", password);
     await page.keyboard.press("Enter");

@@ -50,6 +50,7 @@ fn ask(client: &Client, method: &str, path: &str) -> Result<(), ApiError> {
     let headers = [("Content-Type", "application/json"), ("Accept", "application/json")];
     let body = match path.rsplit('/').next() {
         Some("tool") => r#""summary""#,
+        Some("keys" | "tokens") => r#"{"role": "app-read"}"#,
         Some("datastore") => r#""restart""#,
         _ => "{}",
     };
@@ -67,6 +68,9 @@ enum Expected {
     NoSuchApp,
     Stranger,
 }
+
+/// The endpoints that an admin of only certain apps cannot use.
+const FOR_ALL_APPS: [&str; 2] = ["APP_CREATE", "GITHUB_REPOSITORIES"];
 
 /// The expected outcome, derived from the declaration alone.
 fn expected(needs: Needs, role: Option<Role>, whose: &str) -> Expected {
@@ -107,7 +111,7 @@ fn every_endpoint_lets_in_whom_it_says_and_nobody_else() {
         }
     };
     make();
-    let mut asked = BTreeSet::new();
+    let (mut asked, mut wrong) = (BTreeSet::new(), Vec::new());
     for entry in endpoints::TABLE.iter().filter(|entry| asked.insert((entry.method, entry.path))) {
         for role in Role::ALL.map(Some).into_iter().chain([None]) {
             for (whose, app) in apps {
@@ -126,18 +130,17 @@ fn every_endpoint_lets_in_whom_it_says_and_nobody_else() {
                         assert!(whose == "the platform's", "{} {}: {error}", entry.method, entry.path);
                         Expected::In
                     }
-                    // One that is for certain apps makes no others, whatever its role.
-                    Some(_) if (entry.method, entry.path) == ("post", "/apps") && role == Some(Role::AppAdmin) => {
-                        Expected::In
-                    }
+                    Some(_) if FOR_ALL_APPS.contains(&entry.name) && role == Some(Role::AppAdmin) => Expected::In,
                     Some(_) => Expected::TooLittle,
                 };
-                let what = format!("{} {} by {role:?} for {whose} app", entry.method, entry.path);
-                assert_eq!(seen, expected(entry.needs, role, whose), "{what}");
+                if seen != expected(entry.needs, role, whose) {
+                    wrong.push(format!("{} {} by {role:?} for {whose} app: {seen:?}", entry.method, entry.path));
+                }
                 let _ = world.client.call(&endpoints::TOKEN_DELETE, &["one"], &());
             }
         }
     }
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[test]

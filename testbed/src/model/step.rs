@@ -458,12 +458,10 @@ impl Move {
             RestoreApp(_) => vec![cli("backups restore --at TIME --yes")],
             AddSql(_, Engine::Postgres) => vec![cli("resource add postgres")],
             AddSql(_, Engine::Mysql) => vec![cli("resource add mysql")],
-            RollBackSql(_) => {
-                vec![cli(if is_postgres { "pg restore --at TIME --yes" } else { "mysql restore --at TIME --yes" })]
-            }
-            RemoveSql(_) => {
-                vec![cli(if is_postgres { "resource remove postgres --yes" } else { "resource remove mysql --yes" })]
-            }
+            RollBackSql(_) if is_postgres => vec![cli("pg restore --at TIME --yes")],
+            RollBackSql(_) => vec![cli("mysql restore --at TIME --yes")],
+            RemoveSql(_) if is_postgres => vec![cli("resource remove postgres --yes")],
+            RemoveSql(_) => vec![cli("resource remove mysql --yes")],
             RotateRedis(_) => vec![cli("resource rotate redis")],
             Toggle(_, index) => toggle(app.settings.contains(&index), SETTINGS[index].on, SETTINGS[index].off),
             Restart(_) => vec![cli("restart")],
