@@ -354,3 +354,6 @@ pub(crate) const CONFIRMATION_LASTS_MS: u64 = 10 * 60_000;
 
 /// The requests of one credential that wait for a confirmation. A further one replaces the oldest.
 pub(crate) const CONFIRMATIONS_MAX: usize = 20;
+
+/// The releases whose values are masked in a log, besides the current one. A value that was replaced may still be valid.
+pub(crate) const MASKED_RELEASES: usize = 100;

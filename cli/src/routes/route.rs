@@ -229,7 +229,9 @@ fn warn_about_login(controller: &Client, app: &App, route: &Route) -> Result<()>
 }
 
 pub(crate) fn update(controller: &Client, app: &App, route: &Route, new: &NewRoute) -> Result<Route, CallError> {
-    controller.call(&endpoints::ROUTE_UPDATE, &[app.id.as_str(), route.kind.as_str(), route.id.as_str()], new)
+    let params = [app.id.as_str(), route.kind.as_str(), route.id.as_str()];
+    let query = Vec::from_iter(route.policy.login.then_some(("open", "1")));
+    controller.call_query(&endpoints::ROUTE_UPDATE, &params, &query, new)
 }
 
 fn list(context: &Context, front: &PublicAddress, routes: &[Route]) -> Result<()> {

@@ -20,17 +20,16 @@ use crate::records::{audit, permissions, resources, secrets};
 pub(crate) fn seen_by(controller: &Controller, call: &Call, resource: Resource) -> Result<Option<Resource>, ApiError> {
     let has = |role| permissions::may_shared(controller, &call.by().grant, role, &resource.apps);
     Ok(match (has(Role::AppDeploy)?, has(Role::AppRead)?) {
-        (true, _) if call.query("values") != Some("no") => {
-            resource
-                .apps
-                .iter()
-                .take(1)
-                .for_each(|app| audit::read(controller, call, app, "the credentials of a resource"));
-            Some(secrets::open_resource(controller, resource)?)
-        }
+        (true, _) if call.query("values") != Some("no") => Some(revealed(controller, call, resource)?),
         (_, true) => Some(resources::without_secrets(&resource)),
         (_, false) => None,
     })
+}
+
+/// A resource with its credentials, for a response. The read is in the audit log of each of its apps.
+pub(crate) fn revealed(controller: &Controller, call: &Call, resource: Resource) -> Result<Resource, ApiError> {
+    resource.apps.iter().for_each(|app| audit::read(controller, call, app, "the credentials of a resource"));
+    secrets::open_resource(controller, resource)
 }
 
 pub(crate) fn missing(text: &str) -> ApiError {

@@ -89,6 +89,7 @@ pub(crate) fn create_with(
             service_prefix,
             ..usual
         };
+        let app = App { protected: protection::is_protected(&controller.store, &app)?, ..app };
         let change = apps::add(&app);
         let web = service_name(&app, "web");
         if let Some(owner) = web.as_ref().map(|web| owner_of(&controller.store, web)).transpose()?.flatten() {
@@ -170,7 +171,12 @@ pub(crate) fn change_app(
 ) -> Result<App, ApiError> {
     let (app, _) = controller.writer.commit(call, || {
         let mut app = controller.app(call.param(0))?.value;
+        let project = app.meta.get(types::compose::META_PROJECT).cloned();
         edit(&mut app)?;
+        // Its own mark protects it in the trash, when the rest of its environment is gone.
+        if app.meta.get(types::compose::META_PROJECT) != project.as_ref() {
+            app.protected = protection::is_protected(&controller.store, &app)?;
+        }
         app.updated_at = Some(now_text());
         let change =
             Change::new().with(|txn| apps::put(txn, &app)).tell(Some(&app.id), "app", app.id.as_str(), json(&app));

@@ -168,7 +168,7 @@ fn confirmed(controller: &Controller, call: &Call, plan: &compose::Plan) -> Resu
             actions.push(format!("{action} {}", service.change.app));
         }
     }
-    if protection::first_protected(&controller.store, &apps)?.is_none() {
+    if protection::protected(&controller.store, &apps)?.is_empty() {
         return Ok(call.clone());
     }
     protection::check(controller, call.by(), &apps, &actions.join(", "))?;

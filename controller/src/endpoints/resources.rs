@@ -19,6 +19,7 @@ use types::{ApiError, AppId, Code, Fault, ProviderId, ResourceId};
 
 use crate::changes;
 use crate::changes::resources::provider::{self, Rotation};
+use crate::changes::resources::revealed;
 use crate::records::change::{Caller, Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::protection;
@@ -136,7 +137,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewResource) ->
         // A retry after a lost response.
         let ids: Vec<AppId> = for_apps.into_iter().map(|app| app.id).collect();
         let same = row.value.provider == provider.id && row.value.apps == ids;
-        return if same { secrets::open_resource(controller, row.value) } else { Err(id_taken("resource", &row.id)) };
+        return if same { revealed(controller, call, row.value) } else { Err(id_taken("resource", &row.id)) };
     }
     trash::check_absent(&controller.store, id.as_str())?;
     for_apps.iter().try_for_each(|app| resources::check_room(&controller.store, app))?;
@@ -160,6 +161,9 @@ pub(crate) fn set(controller: &Controller, call: &Call, known: &KnownResource) -
     if known.external_id.len() > EXTERNAL_ID_BYTES_MAX {
         return Err(ApiError::invalid("external_id", &format!("is longer than {EXTERNAL_ID_BYTES_MAX} bytes")));
     }
+    // A second record for the resource of a protected app could be purged in its place.
+    let action = format!("record {} of the provider {} as a resource", known.external_id, provider.name);
+    protection::check_cluster(controller, call.by(), &action)?;
     write(controller, call, &provider, &id, known)
 }
 
@@ -196,7 +200,7 @@ fn write(
         Ok((resources::put(change, &resource, "resource"), resource))
     })?;
     log::info!(resource:% = resource.id, provider:% = provider.name; "resource made");
-    secrets::open_resource(controller, resource)
+    revealed(controller, call, resource)
 }
 
 pub(crate) fn rotate(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
@@ -223,7 +227,7 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Resource, A
         let change = changes::trash::delete::resource(controller, Change::new(), call.into(), resource.clone(), None);
         Ok((change?, resource))
     })?;
-    secrets::open_resource(controller, resource)
+    revealed(controller, call, resource)
 }
 
 fn purge(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
@@ -231,7 +235,7 @@ fn purge(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
     changes::resources::check_all(controller, call.by(), &row.value)?;
     provider::remove(controller, &provider, &row.value.external_id)?;
     resources::drop_row(controller, call.into(), &row.value.id)?;
-    secrets::open_resource(controller, row.value)
+    revealed(controller, call, row.value)
 }
 
 pub(crate) fn attach(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
@@ -250,7 +254,7 @@ pub(crate) fn attach(controller: &Controller, call: &Call) -> Result<Resource, A
         }
         Ok((resources::put(change, &resource, "resource"), resource))
     })?;
-    secrets::open_resource(controller, resource)
+    revealed(controller, call, resource)
 }
 
 pub(crate) fn detach(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
@@ -276,5 +280,5 @@ pub(crate) fn detach(controller: &Controller, call: &Call) -> Result<Resource, A
         let told = json(&resources::without_secrets(&resource));
         Ok((change.tell(Some(&app.id), "resource_app_deletion", resource.id.as_str(), told), resource))
     })?;
-    secrets::open_resource(controller, resource)
+    revealed(controller, call, resource)
 }

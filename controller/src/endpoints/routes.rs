@@ -193,6 +193,16 @@ pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Route, ApiErro
     certificates::show(&controller.store, find(controller, call)?.1)
 }
 
+/// An earlier client sends a policy back without the login, which it does not know.
+pub(crate) fn update_by_client(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
+    let lacks_login = new.policy.as_ref().is_some_and(|policy| !policy.login);
+    if lacks_login && !call.flag("open") && find(controller, call)?.1.policy.login {
+        let error = Fault::Validation.error("this policy would remove the route's login");
+        return Err(error.hint("use a client of the cluster's version, or send the query open=1 to remove it"));
+    }
+    update(controller, call, new)
+}
+
 pub(crate) fn update(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
     let (route, _) = controller.writer.commit(call, || {
         let (app, route) = find(controller, call)?;

@@ -336,7 +336,7 @@ fn with_objects(service: Service<Controller>, listener: Listener) -> Service<Con
         .on(&endpoints::ROUTES, |c, call, ()| routes::list(c, call))
         .on(&endpoints::ROUTE_CREATE, |c, call, body| routes::create(c, call, &body))
         .on(&endpoints::ROUTE, |c, call, ()| routes::one(c, call))
-        .on(&endpoints::ROUTE_UPDATE, |c, call, body| routes::update(c, call, &body))
+        .on(&endpoints::ROUTE_UPDATE, |c, call, body| routes::update_by_client(c, call, &body))
         .on(&endpoints::ROUTE_DELETE, |c, call, ()| routes::delete(c, call))
         .on(&endpoints::MAINTENANCE_SET, maintenance::set)
         .on(&endpoints::ACME, |c, call, ()| acme::status(c, call))

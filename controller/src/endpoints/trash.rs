@@ -5,6 +5,7 @@ use api::objects::TRASH;
 use rpc_server::serve::Call;
 use store_client::table::Row;
 use types::access::Role;
+use types::app::App;
 use types::resource_operation::ResourceOperation;
 use types::trash::{TrashEntry, TrashKind, TrashRecord, TrashState};
 use types::{ApiError, Code};
@@ -47,17 +48,19 @@ fn find_kept(controller: &Controller, call: &Call) -> Result<Row<TrashRecord>, A
     Err(ApiError::retryable(Code::Conflict, text).hint("try again in two minutes"))
 }
 
+/// Require a confirmation if one of an entry's apps was protected when it was deleted, or has been since.
+fn check_protection(controller: &Controller, call: &Call, record: &TrashRecord, verb: &str) -> Result<(), ApiError> {
+    let ids = Vec::from_iter(record.owners.iter().map(|app| app.id.clone()));
+    let live = protection::find(&controller.store, &ids)?;
+    let now = |old: &App| live.iter().find(|app| app.id == old.id).unwrap_or(old).clone();
+    let action = format!("{verb} the {} {} from the trash ({:.8})", record.kind().as_str(), record.name, record.id);
+    protection::check(controller, call.by(), &Vec::from_iter(record.owners.iter().map(now)), &action)
+}
+
 /// `DELETE /trash/:entry`
 pub(crate) fn purge(controller: &Controller, call: &Call) -> Result<TrashEntry, ApiError> {
     let Row { id, value: record, .. } = find(controller, call)?;
-    // Its apps may have been protected when it was deleted, or since.
-    let mut owners =
-        protection::find(&controller.store, &Vec::from_iter(record.owners.iter().map(|app| app.id.clone())))?;
-    owners.extend(
-        record.owners.iter().filter(|old| owners.iter().all(|app| app.id != old.id)).cloned().collect::<Vec<_>>(),
-    );
-    let action = format!("purge the {} {} from the trash ({id:.8})", record.kind().as_str(), record.name);
-    protection::check(controller, call.by(), &owners, &action)?;
+    check_protection(controller, call, &record, "purge")?;
     delete::finish(controller, &id)?;
     let row = find_kept(controller, call)?;
     // The app goes last, so that an interrupted request can be repeated.
@@ -112,6 +115,10 @@ fn begin(
             if let Some(target) = &target {
                 permissions::check(call.by(), Role::AppAdmin, target, app)?;
                 datastores::refuse(target, "resource")?;
+                // It could be purged from there.
+                if row.value.owners.iter().all(|owner| owner.id != target.id) {
+                    check_protection(controller, call, &row.value, &format!("give {}", target.name))?;
+                }
             }
             let request = Request { caller: &Caller::of(call), app: target.as_ref(), alias: name };
             undelete_resource::begin(controller, row, resource, &request)

@@ -58,7 +58,8 @@ pub(crate) fn note_as(
 pub(crate) fn read(controller: &Controller, call: &Call, app: &AppId, secret: &str) {
     let has = |name: &str| call.header(name).is_some();
     // The values stay within the cluster if the caller is a system app, a build or an operation.
-    if !(has("authorization") || has("auth-key") || has(BY)) || has(FOR_KEY) || has(FOR_APP) {
+    let is_root = has(BY) && !has(FOR_KEY) && !has(FOR_APP);
+    if !(has("authorization") || has("auth-key") || is_root) {
         return;
     }
     let verb = match call.query("purpose") {

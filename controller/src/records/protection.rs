@@ -26,18 +26,24 @@ pub(crate) fn environment(store: &StoreClient, app: &App) -> Result<Vec<App>, Ap
     Ok([app.clone()].into_iter().chain(members.into_iter().flatten().filter(|other| other.id != app.id)).collect())
 }
 
-/// The first of these apps that is protected. The app of a datastore stands for the apps that use it.
-pub(crate) fn first_protected(store: &StoreClient, all: &[App]) -> Result<Option<App>, ApiError> {
+/// Those of these apps that are protected. The app of a datastore stands for the apps that use it.
+pub(crate) fn protected(store: &StoreClient, all: &[App]) -> Result<Vec<App>, ApiError> {
+    let mut found: Vec<App> = Vec::new();
     for app in all {
         let resource = app.datastore().map(|_| RESOURCES.get(store, &[app.id.as_str()])).transpose()?.flatten();
         let users = resource.map(|row| find(store, &row.value.apps)).transpose()?;
         for user in users.unwrap_or_else(|| vec![app.clone()]) {
-            if environment(store, &user)?.iter().any(|member| member.protected) {
-                return Ok(Some(user));
+            if found.iter().all(|other| other.id != user.id) && is_protected(store, &user)? {
+                found.push(user);
             }
         }
     }
-    Ok(None)
+    Ok(found)
+}
+
+/// Whether an app, or another of its environment, is protected.
+pub(crate) fn is_protected(store: &StoreClient, app: &App) -> Result<bool, ApiError> {
+    Ok(environment(store, app)?.iter().any(|member| member.protected))
 }
 
 /// Those of these apps that exist.
@@ -50,7 +56,9 @@ pub(crate) fn check(controller: &Controller, by: &Principal, apps: &[App], actio
     if by.origin.is_person {
         return Ok(());
     }
-    first_protected(&controller.store, apps)?.map_or(Ok(()), |app| require(controller, by, (&app, true), action))
+    let apps = protected(&controller.store, apps)?;
+    let ids = Vec::from_iter(apps.iter().map(|app| app.id.clone()));
+    apps.first().map_or(Ok(()), |app| require(controller, by, (app, ids), action))
 }
 
 /// The same for one app. The action is followed by its name.
@@ -78,7 +86,7 @@ pub(crate) fn check_cluster(controller: &Controller, by: &Principal, action: &st
     }
     let protected =
         Lookup::new(&controller.store, &APPS, &PROTECTED_APPS)?.find(NO_APP, |row| Ok(row.value.protected))?;
-    protected.map_or(Ok(()), |row| require(controller, by, (&row.value, false), action))
+    protected.map_or(Ok(()), |row| require(controller, by, (&row.value, Vec::new()), action))
 }
 
 /// The start of the ids of a caller's rows.
@@ -86,11 +94,15 @@ pub(crate) fn prefix(by: &Principal) -> String {
     digest(by.origin.credential.as_ref().map_or(&by.name, |id| id.as_str()))[..12].to_owned()
 }
 
-/// `is_own` is whether the admins of the protected app can confirm.
-fn require(controller: &Controller, by: &Principal, (app, is_own): (&App, bool), action: &str) -> Result<(), ApiError> {
+/// `app` is named in the error, and an admin of all `apps` can confirm.
+fn require(
+    controller: &Controller,
+    by: &Principal,
+    (app, apps): (&App, Vec<AppId>),
+    action: &str,
+) -> Result<(), ApiError> {
     let (store, now_ms) = (&controller.store, os::clock::wall().unix_millis());
-    let owner = is_own.then(|| app.id.clone());
-    let id = format!("{}{:.20}", prefix(by), digest(&format!("{} {action}", api::indexes::app_key(owner.as_ref()))));
+    let id = format!("{}{:.20}", prefix(by), digest(&format!("{apps:?} {action}")));
     let mut rows = CONFIRMATIONS.rows(store.scan(&CONFIRMATIONS.key(&[&prefix(by)]))).collect::<Result<Vec<_>, _>>()?;
     match rows.iter().find(|row| row.id == id && now_ms < row.value.expires_ms) {
         Some(row) if row.value.confirmed_by.is_some() => return Ok(()),
@@ -103,7 +115,7 @@ fn require(controller: &Controller, by: &Principal, (app, is_own): (&App, bool),
             let confirmation = Confirmation {
                 id: id.clone(),
                 action: os::text::printable(action, 1_000),
-                app: owner,
+                apps,
                 requested_by: by.name.clone(),
                 confirmed_by: None,
                 expires_ms: now_ms + CONFIRMATION_LASTS_MS,

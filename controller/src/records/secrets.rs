@@ -18,6 +18,7 @@ use types::secret::{HIDDEN, is_sealed, mask};
 use types::sink::Sink;
 use types::{ApiError, Code};
 
+use crate::limits::MASKED_RELEASES;
 use crate::records::jobs::template::is_system;
 use crate::records::releases::without_secrets;
 use crate::records::state::Controller;
@@ -243,14 +244,17 @@ pub(crate) fn shown(controller: &Controller, call: &Call, app: &App, release: Re
     }
 }
 
-/// The environments of an app's current release, and of its newest, which may have failed. They are for masks alone.
+/// The values of an app's current release and of its newest ones, each once. They are for masks alone.
 pub(crate) fn values(controller: &Controller, app: &App) -> Result<Vec<Map>, ApiError> {
-    let newest = super::releases::find(&controller.store, app, |_| true)?;
-    let current = app.release.as_ref().filter(|id| newest.as_ref().is_none_or(|newest| newest.id != **id));
-    let current = current.map(|id| controller.release(id.as_str())).transpose()?.map(|row| row.value);
-    let mut all = Vec::new();
-    for release in newest.into_iter().chain(current) {
-        all.extend(environments(&mut open(controller, release)?).map(|(_, env)| std::mem::take(env)));
+    let current = app.release.as_ref().map(|id| Ok(controller.release(id.as_str())?.value));
+    let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
+    for release in current.into_iter().chain(super::releases::of_app(&controller.store, app).take(MASKED_RELEASES)) {
+        let mut release = release?;
+        for (_, env) in environments(&mut release) {
+            env.retain(|_, sealed| seen.insert(super::ids::digest(sealed)));
+        }
+        let mut release = open(controller, release)?;
+        all.extend(environments(&mut release).map(|(_, env)| std::mem::take(env)).filter(|env| !env.is_empty()));
     }
     Ok(all)
 }

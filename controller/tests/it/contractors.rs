@@ -131,12 +131,14 @@ fn contractor_changes_nothing_in_production_and_reads_no_secret() {
     assert_eq!(Vec::from_iter(further), expected);
 
     let slug = release.artifacts[0].as_str();
+    let host_port = json!({ "port": 8080, "proto": "tcp", "host_port": 3_100 });
     let into_production = [
         ("PUT /apps/blog/preview-settings".to_owned(), json!({ "scrub": "true", "inherit": ["TOKEN"] })),
         (format!("PUT /apps/{own}/preview-settings"), json!({ "source": "blog", "scrub": "true" })),
         ("POST /apps/blog/previews".to_owned(), json!({ "branch": "x", "pull_request": 1 })),
         ("POST /apps/blog/promotion".to_owned(), json!({ "from": own })),
         ("POST /releases".to_owned(), json!({ "app_id": "blog", "artifacts": [slug] })),
+        ("POST /releases".to_owned(), json!({ "app_id": own, "processes": { "web": { "ports": [host_port] } } })),
         (format!("PUT /apps/{own}/release"), json!({ "id": release.id })),
         (format!("POST /apps/{own}/deploy"), json!({ "id": release.id })),
         (format!("POST /apps/{own}/jobs"), json!({ "release": release.id, "args": ["env"] })),
@@ -152,6 +154,13 @@ fn contractor_changes_nothing_in_production_and_reads_no_secret() {
     ];
     let accepted = into_production.iter().filter(|(request, body)| send(&contractor, request, body).is_ok());
     assert_eq!(Vec::from_iter(accepted), [] as [&(String, Value); 0]);
+
+    let narrow = json!({ "name": "narrow", "role": "app-admin", "apps": [own] });
+    let narrow: endpoints::MadeToken =
+        serde_json::from_str(&send(&contractor, "POST /tokens", &narrow).unwrap()).unwrap();
+    let lasting = json!({ "name": "lasting", "role": "app-admin", "apps": [own], "service": true });
+    let error = send(&outside(world.dir.path(), &narrow.secret), "POST /tokens", &lasting).unwrap_err();
+    assert_eq!(error.code, Code::Forbidden);
 
     assert_eq!(leaks(&contractor, &[on_parent.clone(), requests(world, own, &release)].concat()), [""; 0]);
     assert_eq!(production(world), before);

@@ -57,6 +57,7 @@ fn destructive() -> Vec<(&'static str, Value)> {
         ("POST /apps/blog/resource-operations", json!({ "action": "remove", "provider": "pg", "resource": "r1" })),
         ("POST /users", json!({ "name": "friend", "role": "app-admin" })),
         ("PUT /oidc", oidc),
+        ("PUT /providers/pg/resources/alias", json!({ "external_id": "db1", "env": {}, "apps": [] })),
         ("POST /apps/slipway-dashboard/jobs", json!({ "args": ["sh"] })),
     ];
     all.extend(without_body.map(|request| (request, Value::Null)));
@@ -135,6 +136,41 @@ fn confirmation_by_an_admin_in_a_browser_admits_one_request_of_one_token() {
     let entry = world.client.call(&endpoints::TRASH, &[], &()).unwrap().remove(0).id;
     assert!(needs_confirmation(send(&asking, &format!("DELETE /trash/{entry}"), &Value::Null)));
     send(&world.client, &format!("DELETE /trash/{entry}"), &Value::Null).unwrap();
+}
+
+fn join_project(by: &Client, app: &str) {
+    send(by, &format!("POST /apps/{app}/meta"), &json!({ "change": { types::compose::META_PROJECT: "site" } }))
+        .unwrap();
+}
+
+#[test]
+fn admin_of_one_service_confirms_nothing_for_the_others() {
+    let world = &people::world(&["blog", "own"]);
+    let asking = outside(world.dir.path(), &token(world, "asking", Role::ClusterAdmin, &[]));
+    let [of_one, of_all] = [("kim", &["own"][..]), ("lee", &["own", "blog"])]
+        .map(|(name, apps)| join(world, name, Role::AppAdmin, apps).browser);
+    join_project(&asking, "blog");
+    protect(&asking, "blog", true).unwrap();
+    join_project(&asking, "own");
+    assert!(world.client.call(&endpoints::APP, &["own"], &()).unwrap().protected, "it stays so in the trash");
+
+    let error = protect(&asking, "own", false).unwrap_err();
+    let (_, id) = Confirmation::link_in(&error).unwrap();
+    assert!(of_one.call(&endpoints::CONFIRM, &[id], &()).is_err());
+    of_all.call(&endpoints::CONFIRM, &[id], &()).unwrap();
+    protect(&asking, "own", false).unwrap();
+}
+
+#[test]
+fn resource_leaves_the_trash_for_another_app_only_with_a_confirmation() {
+    let world = &people::world(&["blog", "shop", "scratch"]);
+    furnish(world);
+    let admin = outside(world.dir.path(), &token(world, "admin", Role::AppAdmin, &[]));
+    protect(&admin, "blog", true).unwrap();
+    send(&world.client, "DELETE /providers/pg/resources/r1", &Value::Null).unwrap();
+    let undelete = format!("POST /trash/{}/undelete", admin.call(&endpoints::TRASH, &[], &()).unwrap()[0].id);
+    assert!(needs_confirmation(send(&admin, &undelete, &json!({ "app": "scratch" }))));
+    send(&admin, &undelete, &json!({ "app": "blog" })).unwrap();
 }
 
 #[test]

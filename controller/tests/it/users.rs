@@ -116,6 +116,53 @@ fn removal_ends_all_that_descends_from_a_user_and_lists_what_remains() {
 }
 
 #[test]
+fn removal_lists_what_a_service_token_has_made_also_after_its_own_end() {
+    let world = &people::world(&[]);
+    let terminal = log_in(world, &join(world, "kim", Role::AppAdmin, &[]).browser);
+    let service = new_token(world, &terminal, "ci", Role::AppAdmin, true);
+    new_key(world, &new_token(world, &service, "spare", Role::AppAdmin, false));
+    terminal.call(&endpoints::TOKEN_DELETE, &["ci"], &()).unwrap();
+    let left = world.client.call(&endpoints::USER_DELETE, &["kim"], &()).unwrap().holdings;
+    assert_eq!(Vec::from_iter(left.service_tokens.iter().map(|token| token.name.as_str())), ["spare"]);
+    assert_eq!(left.service_keys[0].created_by, "token spare (from user kim)");
+}
+
+#[test]
+fn no_request_gets_a_secret_without_a_trace() {
+    let world = &people::world(&["blog", "shop"]);
+    let release = world.release("blog", &["web"], &[("TOKEN", "s3cret")]);
+    send(&world.client, "POST /providers", &json!({ "name": "pg", "url": "http://shop-web.internal/" })).unwrap();
+    let resource = json!({ "external_id": "db1", "env": { "URL": "s3cret" }, "apps": ["blog", "shop"] });
+    send(&world.client, "PUT /providers/pg/resources/r1", &resource).unwrap();
+    let cases = [
+        (format!("GET /releases/{}", release.id), 1),
+        ("GET /providers/pg/resources/r1".to_owned(), 2),
+        ("PUT /providers/pg/resources/r1/apps/blog".to_owned(), 2),
+    ];
+    for (number, (request, apps)) in cases.iter().enumerate() {
+        let name = format!("user{number}");
+        let terminal = log_in(world, &join(world, &name, Role::AppAdmin, &[]).browser);
+        let as_a_build = terminal.header(endpoints::FOR_APP, "x".to_owned());
+        assert!(send(&as_a_build, request, &Value::Null).unwrap().contains("s3cret"));
+        let traces = world.client.call(&endpoints::USER, &[&name], &()).unwrap().holdings.traces;
+        assert_eq!(traces.len(), *apps, "{request}");
+    }
+}
+
+#[test]
+fn client_that_knows_no_login_cannot_remove_one() {
+    let world = &people::world(&["blog"]);
+    let route = json!({ "domain": "www.example.com", "policy": { "login": true } });
+    let route: Value = serde_json::from_str(&send(&world.client, "POST /apps/blog/routes", &route).unwrap()).unwrap();
+    let update = |query: &str| {
+        let request = format!("PUT /apps/blog/routes/http/{}{query}", route["id"].as_str().unwrap());
+        send(&world.client, &request, &json!({ "policy": { "rate": 5 } }))
+    };
+    assert_eq!(update("").unwrap_err().code, Code::Validation);
+    assert!(!update("?open=1").unwrap().contains("login"));
+}
+
+#[test]
 fn traces_stay_while_their_app_can_come_back() {
     let names = ["kept", "trashed", "purged"];
     let mut world = people::world(&names);

@@ -390,8 +390,9 @@ endpoints! {
     ROUTE_CREATE: post "/apps/:app/routes", Needs::App(Role::AppAdmin), NewRoute => Route;
     /// Get a route.
     ROUTE: get "/apps/:app/routes/:type/:route", Needs::App(Role::AppRead), () => Route;
-    /// Update a route. Its policy and certificate are unchanged unless new ones are given.
-    ROUTE_UPDATE: put "/apps/:app/routes/:type/:route", Needs::App(Role::AppAdmin), NewRoute => Route;
+    /// Update a route. Its policy and certificate are unchanged unless new ones are given. A policy that removes its login
+    /// needs the query `open`.
+    ROUTE_UPDATE: put "/apps/:app/routes/:type/:route" ["open"], Needs::App(Role::AppAdmin), NewRoute => Route;
     /// Delete a route.
     ROUTE_DELETE: delete "/apps/:app/routes/:type/:route", Needs::App(Role::AppAdmin), () => Deleted;
     /// Switch maintenance mode on or off for all of an app's routes. Returns the routes.
@@ -407,7 +408,7 @@ endpoints! {
     /// Read an app's log. Queries: `follow`, `lines`, `process_type`, `job_id`, `stream_types` (from
     /// `stdout,stderr,init`), and `requests`, which adds the routers' access log. `since` and `until` (RFC 3339), `grep` (a regular
     /// expression), and `after` and `before` (a line's `cursor`) search everything that is retained. `masked` replaces the values of
-    /// the current release's variables with their names.
+    /// the variables of the current release and the 100 newest with their names.
     LOG: get "/apps/:app/log" ["masked" "follow" "lines: integer" "process_type" "job_id" "stream_types" "requests" "since" "until" "grep" "after" "before"], Needs::App(Role::AppRead), () => Lines<LogMessage>;
     /// List or stream events. With `Accept: application/json`, return a list (queries: `app_id`, `object_types`,
     /// `object_id`, `before_id`, `since_id`, `count`). Otherwise stream new events as server-sent events, or as JSON
@@ -452,7 +453,7 @@ endpoints! {
     /// Change a datastore's settings, or start an operation on it.
     DATASTORE_CHANGE: post "/providers/:provider/resources/:resource/datastore", Needs::Some(Role::AppAdmin), DatastoreChange => DatastoreStatus;
     /// Run a tool in a member of a datastore. All tools except `summary`, `metrics` and `backups` require the role
-    /// `app-admin`. The query `before_load` announces that a dump is loaded after this backup.
+    /// `app-admin`. With the query `before_load` no tool runs: it announces the load of a dump, which a protected app refuses.
     DATASTORE_TOOL: post "/providers/:provider/resources/:resource/datastore/tool" ["before_load"], Needs::Some(Role::AppRead), Tool => Rows;
     /// List the additional logins of a PostgreSQL datastore, with their URLs.
     DATASTORE_LOGINS: get "/providers/:provider/resources/:resource/datastore/logins", Needs::Some(Role::AppAdmin), () => Vec<DatastoreLogin>;

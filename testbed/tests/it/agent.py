@@ -52,6 +52,8 @@ async def look(client, preview):
     last = await call(client, "run", app=preview, command="seq 2500")
     assert "\n2500\n" in last and "\n1\n2\n" in await call(client, "more", cursor=re.search(r"cursor (\S+)\.", last)[1])
     assert "stopped after 1 s" in await call(client, "run", fails=True, app=preview, command="sleep 600", timeout=1)
+    await call(client, "set_variable", app=preview, name="KEY", value="a-later-value")
+    assert "the key is [KEY]" in await call(client, "logs", app=preview, grep="key")
     await call(client, "rollback", app=preview)
 
 

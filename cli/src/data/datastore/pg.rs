@@ -203,6 +203,7 @@ fn newest_clients(chosen: &Chosen<'_>) -> Result<ArtifactId> {
 fn restore(chosen: &Chosen<'_>, consent: Consent, passed: Passed) -> Result<ExitCode> {
     let name = chosen.app.name.as_str();
     consent.confirm_beside_input(&format!("replacing tables of {name} with those of a dump"), name)?;
+    chosen.announce_load()?;
     // Printed first, because it is needed most after an interruption.
     let latest_ms = chosen.reaches(os::clock::wall()).unwrap_or(0);
     term::note(

@@ -65,16 +65,11 @@ impl Chosen<'_> {
     }
 
     pub(super) fn tool(&self, tool: Tool) -> Result<Rows> {
-        self.tool_with(tool, &[])
-    }
-
-    pub(super) fn tool_with(&self, tool: Tool, query: rpc::client::Query<'_>) -> Result<Rows> {
         let (controller, params, start) =
             (self.controller.clone().timeout(None), path(&self.resource), os::clock::now());
         std::thread::scope(|scope| {
-            let call = os::thread::scoped(scope, "tool", || {
-                controller.call_query(&endpoints::DATASTORE_TOOL, &params, query, &tool)
-            })?;
+            let call =
+                os::thread::scoped(scope, "tool", || controller.call(&endpoints::DATASTORE_TOOL, &params, &tool))?;
             while os::clock::wait_for(Duration::from_secs(1), || call.is_finished().then_some(())).is_none() {
                 term::passing(&format!("       {}: in progress", word(tool)), os::clock::now().since(start));
             }

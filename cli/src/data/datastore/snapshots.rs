@@ -85,7 +85,14 @@ impl Chosen<'_> {
     pub(super) fn back_up_for_undo(&self) -> Result<Rows> {
         let _farewell = terminal::on_interrupt(Box::new(|| "nothing was restored; the backup continues".to_owned()));
         term::step("Creating a backup, so that this can be undone");
-        self.tool_with(Tool::Backup, &[("before_load", "1")])
+        self.tool(Tool::Backup)
+    }
+
+    /// Have the load of a dump recorded, or refused for a protected app. An earlier controller only returns the summary.
+    pub(super) fn announce_load(&self) -> Result<()> {
+        let query = [("before_load", "1")];
+        self.controller.call_query(&endpoints::DATASTORE_TOOL, &path(&self.resource), &query, &Tool::Summary)?;
+        Ok(())
     }
 
     /// Refuse a restore early: its backup, which a lesser role may take, would become the latest.
@@ -172,6 +179,7 @@ impl Chosen<'_> {
         }
         let doing = format!("replacing data of {} with a dump", view.wanted.name);
         load.consent.confirm_beside_input(&doing, self.app.name.as_str())?;
+        self.announce_load()?;
         // Printed first, because it is needed most after an interruption.
         self.prepare_undo(load.undo)?.iter().for_each(|undo| term::note(undo));
         self.client(script.trim_end(), passed)

@@ -1,17 +1,19 @@
 //! Decides which tokens and keys a caller can create, whose they are, and which it can see and remove.
 
 use api::indexes::owner;
+use api::objects::TOKENS;
 use os::clock::WallTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use store_client::StoreClient;
 use store_client::index::Index;
 use store_client::table::{Row, Table};
-use types::access::{Grant, Ownership, Principal, Role};
+use types::access::{Grant, Guarded as _, Ownership, Principal, Role};
 use types::{ApiError, Fault};
 
 use crate::limits::TOKEN_LASTS_MAX;
 use crate::records::index::Lookup;
+use crate::records::lookup::find_app_by_id;
 use crate::records::permissions;
 use crate::records::state::Controller;
 use crate::records::users::scopes;
@@ -58,12 +60,34 @@ pub(super) fn plan(
     };
     let is_owned = by.origin.ownership.user_id.is_some() || by.origin.ownership.parent_token.is_some();
     let administered = Some(by.grant.at_least(Role::AppAdmin)).filter(|own| own.role >= Role::AppAdmin);
-    match administered.as_ref().and_then(within) {
+    let mut for_team = administered.as_ref().and_then(within);
+    // A contractor administers their previews, and must not keep that beyond their own access.
+    for id in for_team.clone().filter(|_| is_owned).iter().flat_map(|grant| &grant.apps) {
+        let is_restricted = find_app_by_id(store, id)?.is_some_and(|row| row.value.is_restricted());
+        for_team.take_if(|_| is_restricted);
+    }
+    match for_team {
         Some(grant) if is_service || !is_owned => Ok((grant, Ownership { is_service, ..Ownership::default() })),
         _ if !is_service && owner(&own(by)).is_some() => Ok((grant, own(by))),
         _ => Err(Fault::RoleTooSmall
             .error(format!("a credential for the team needs the role app-admin, which {} lacks for it", by.name))),
     }
+}
+
+/// The `created_by` of a new token or key. A token of the team passes on the name of the user from whom it descends.
+pub(super) fn creator(store: &StoreClient, by: &Principal) -> Result<String, ApiError> {
+    let id = by.origin.credential.as_ref().filter(|_| by.name.starts_with("token "));
+    let token = id.map(|id| TOKENS.get(store, &[id.as_str()])).transpose()?.flatten();
+    Ok(match token.as_ref().and_then(|row| first_user(&row.value.token.created_by)) {
+        Some(user) => format!("{} (from user {user})", by.name),
+        None => by.name.clone(),
+    })
+}
+
+/// The user in a `created_by`.
+pub(super) fn first_user(created_by: &str) -> Option<&str> {
+    let rest = created_by.strip_prefix("user ").or_else(|| Some(created_by.split_once(" (from user ")?.1))?;
+    rest.split([' ', ')']).next()
 }
 
 /// The expiry time of a new token or key with this lifetime in seconds, if any. It cannot outlast the caller's own credential.

@@ -88,7 +88,7 @@ pub(super) fn sign_in(
     let machine: String = request.machine.chars().filter(|c| tokens::is_name_char(*c)).take(40).collect();
     let name = format!("{}-{}", if machine.is_empty() { "cli" } else { &machine }, code[..4].to_ascii_lowercase());
     let whole = (principal.grant.clone(), credentials::owned_by(&user, Some(Role::ClusterAdmin)));
-    let (record, made) = tokens::draft(&principal, &name, whole, None);
+    let (record, made) = tokens::draft(principal.name.clone(), &name, whole, None);
     let caller = Caller { principal, request: change::request(call) };
     let add = || {
         approved()?.ok_or_else(|| ApiError::new(Code::Unauthorized, "the approval was already used"))?;

@@ -39,17 +39,22 @@ impl Creator {
     }
 }
 
-/// The credentials for which `is_owned` holds, and those of the team that they or `creators` have made, directly or not.
+/// The credentials for which `is_owned` holds, and those of the team that they or `creators` have made, directly or not. Those that
+/// descend from a service token of `user` are listed with it.
 fn descend(
     store: &StoreClient,
     reach: &Reach<'_>,
     mut creators: Vec<Creator>,
     is_owned: impl Fn(&Ownership) -> bool,
+    user: Option<&str>,
 ) -> Result<Holdings, ApiError> {
     let rows = reach.candidates(store, &TOKENS, &TOKENS_BY_HOLDER)?.into_iter().rev();
     let mut found = Holdings::default();
     let is_theirs = |creators: &[Creator], ownership: &Ownership, by: &str, at: Option<&String>| {
         is_owned(ownership) || (ownership.user_id.is_none() && creators.iter().any(|one| one.has_made(by, at)))
+    };
+    let is_of_service = |ownership: &Ownership, by: &str| {
+        ownership.user_id.is_none() && user.is_some() && super::delegation::first_user(by) == user
     };
     // Oldest first, so that a token comes before those that it has made.
     for token in rows.map(|row| row.value.token).filter(|token| reach.has(&token.grant, &token.ownership)) {
@@ -65,14 +70,17 @@ fn descend(
                 creators.extend(was_the_teams.then(|| Creator::of(&token)));
                 found.tokens.push(token);
             }
+            false if is_of_service(&token.ownership, &token.created_by) => found.service_tokens.push(token),
             false => {}
         }
     }
-    for key in reach.candidates(store, &SSH_KEYS, &KEYS_BY_HOLDER)?.into_iter().map(|row| row.value) {
-        if reach.has(&key.grant, &key.ownership)
-            && is_theirs(&creators, &key.ownership, &key.created_by, key.created_at.as_ref())
-        {
-            if key.ownership.is_service { found.service_keys.push(key) } else { found.keys.push(key) }
+    let keys = reach.candidates(store, &SSH_KEYS, &KEYS_BY_HOLDER)?.into_iter().map(|row| row.value);
+    for key in keys.filter(|key| reach.has(&key.grant, &key.ownership)) {
+        match is_theirs(&creators, &key.ownership, &key.created_by, key.created_at.as_ref()) {
+            true if key.ownership.is_service => found.service_keys.push(key),
+            true => found.keys.push(key),
+            false if is_of_service(&key.ownership, &key.created_by) => found.service_keys.push(key),
+            false => {}
         }
     }
     Ok(found)
@@ -81,7 +89,8 @@ fn descend(
 /// The descendants of a token, without itself, and the traces of all of them.
 pub(super) fn of_token(store: &StoreClient, reach: &Reach<'_>, token: &Token) -> Result<Holdings, ApiError> {
     let creators = Vec::from_iter(token.ownership.user_id.is_none().then(|| Creator::of(token)));
-    let mut found = descend(store, reach, creators, |ownership| ownership.parent_token.as_ref() == Some(&token.id))?;
+    let mut found =
+        descend(store, reach, creators, |ownership| ownership.parent_token.as_ref() == Some(&token.id), None)?;
     found.tokens.retain(|other| other.id != token.id);
     found.traces = traces(store, found.tokens.iter().chain([token]).map(|token| token.id.as_str()))?;
     Ok(found)
@@ -89,7 +98,13 @@ pub(super) fn of_token(store: &StoreClient, reach: &Reach<'_>, token: &Token) ->
 
 pub(super) fn of_user(store: &StoreClient, reach: &Reach<'_>, user: &UserRecord) -> Result<Holdings, ApiError> {
     let creator = || Creator { name: format!("user {}", user.name), since: None };
-    let mut found = descend(store, reach, vec![creator()], |ownership| ownership.user_id.as_ref() == Some(&user.id))?;
+    let mut found = descend(
+        store,
+        reach,
+        vec![creator()],
+        |ownership| ownership.user_id.as_ref() == Some(&user.id),
+        Some(&user.name),
+    )?;
     let now_ms = os::clock::wall().unix_millis();
     for record in SESSIONS.list(store, &[])?.0.into_iter().map(|row| row.value) {
         let is_theirs = match &record.parent {

@@ -121,7 +121,8 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewSshKey) -> R
     let (store, by) = (&controller.store, call.by());
     let expires_at = delegation::end(by, new.expires_in_s)?.map(|end| end.to_string());
     let (grant, ownership) = delegation::plan(controller, by, (new.role, &new.apps), new.service)?;
-    let drafted = SshKey { expires_at, ownership, created_by: by.name.clone(), ..parse(&new.key, grant)? };
+    let created_by = delegation::creator(store, by)?;
+    let drafted = SshKey { expires_at, ownership, created_by, ..parse(&new.key, grant)? };
     let (key, _) = controller.writer.commit(call, || {
         let reach = Reach::of(store, by)?;
         let Some(row) = SSH_KEYS.get(store, &[drafted.id.as_str()])? else {

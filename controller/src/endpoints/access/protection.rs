@@ -113,7 +113,11 @@ fn set(controller: &Controller, call: &Call, wanted: &Protection) -> Result<Vec<
     };
     match wanted.protected {
         true => hosts::need_users(store, "protected apps")?,
-        false => protection::check_app(controller, call.by(), &members()?[0], "lift the protection of")?,
+        false => {
+            let members = members()?;
+            let names = Vec::from_iter(members.iter().map(|app| app.name.as_str())).join(", ");
+            protection::check(controller, call.by(), &members, &format!("lift the protection of {names}"))?;
+        }
     }
     // One protected app protects its environment, so the first transaction protects all, and only the last one lifts it.
     for id in members()?.into_iter().map(|member| member.id) {
@@ -133,18 +137,21 @@ fn set(controller: &Controller, call: &Call, wanted: &Protection) -> Result<Vec<
     members()
 }
 
-/// Whether a caller has the role to confirm. The app may be in the trash, and then only its id is known.
+/// Whether a caller has the role to confirm. An app may be in the trash, and then only its id is known.
 fn can_confirm(controller: &Controller, by: &Principal, confirmation: &Confirmation) -> Result<bool, ApiError> {
-    let Some(app) = &confirmation.app else { return Ok(by.grant.role == Role::ClusterAdmin) };
-    let by_id = permissions::may(&by.grant, Role::AppAdmin, permissions::Owner::Id(app));
-    Ok(by_id || permissions::may_by_id(controller, &by.grant, Role::AppAdmin, Some(app))?)
+    let mut may = by.grant.role == Role::ClusterAdmin || !confirmation.apps.is_empty();
+    for app in &confirmation.apps {
+        may &= permissions::may(&by.grant, Role::AppAdmin, permissions::Owner::Id(app))
+            || permissions::may_by_id(controller, &by.grant, Role::AppAdmin, Some(app))?;
+    }
+    Ok(may)
 }
 
 fn find(controller: &Controller, call: &Call) -> Result<Confirmation, ApiError> {
     let (id, by) = (call.param(0), call.by());
     let missing = || {
         ApiError::new(Code::NotFound, "this request has expired, or you lack the role to confirm it")
-            .hint("run the command again for a new link, and open that as an admin of the app")
+            .hint("run the command again for a new link, and open that as an admin of all apps that it affects")
     };
     let row = CONFIRMATIONS.get(&controller.store, &[id])?.map(|row| row.value);
     let found = row.filter(|one| os::clock::wall().unix_millis() < one.expires_ms).ok_or_else(missing)?;
@@ -168,7 +175,7 @@ fn confirm(controller: &Controller, call: &Call) -> Result<Confirmation, ApiErro
         let expires_ms = os::clock::wall().unix_millis() + CONFIRMATION_LASTS_MS;
         let found = Confirmation { confirmed_by: Some(by.name.clone()), expires_ms, ..found };
         let change =
-            Change::new().with(|txn| CONFIRMATIONS.put_in(txn, &[&found.id], &found)).filed_under(found.app.clone());
+            Change::new().with(|txn| CONFIRMATIONS.put_in(txn, &[&found.id], &found)).filed_under(found.apps.clone());
         Ok((change.described(format!("confirmed for {}: {}", found.requested_by, found.action)), found))
     });
     Ok(confirmed?.0)

@@ -53,7 +53,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), ApiError> {
 
 /// The record of a new token, and its secret.
 pub(super) fn draft(
-    by: &Principal,
+    created_by: String,
     name: &str,
     (grant, ownership): (Grant, Ownership),
     end: Option<WallTime>,
@@ -67,7 +67,7 @@ pub(super) fn draft(
         grant,
         ownership,
         created_at: Some(now_text()),
-        created_by: by.name.clone(),
+        created_by,
         expires_at: end.map(|end| end.to_string()),
         last_used_at: None,
     };
@@ -84,7 +84,7 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewToken) -> Re
         true => metrics_grant(by, new)?,
         false => delegation::plan(controller, by, (new.role, &new.apps), new.service)?,
     };
-    let (record, made) = draft(by, &new.name, planned, end);
+    let (record, made) = draft(delegation::creator(&controller.store, by)?, &new.name, planned, end);
     while !controller.writer.commit(call, || add_or_make_room(&controller.store, &record))?.0 {}
     Ok(made)
 }

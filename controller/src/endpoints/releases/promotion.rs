@@ -35,7 +35,9 @@ impl Sides {
         }
         let target = controller.app(call.param(0))?.value;
         let source = controller.app(from)?.value;
-        permissions::check(call.by(), Role::AppRead, &source, from)?;
+        // A slug can hold secrets, so a lower role for the source is not enough.
+        permissions::check(call.by(), Role::AppRead, &source, from)
+            .map_err(|error| error.hint("a promotion needs the role app-deploy for both apps"))?;
         if source.id == target.id {
             return Err(
                 ApiError::invalid("from", "must be another app").hint("`slipway rollback` deploys an earlier release")

@@ -350,7 +350,19 @@ fn runner(view: &View, tool: Tool) -> Result<&Member, ApiError> {
     spare.or(view.members.values().next()).ok_or_else(|| datastores::not_now(view, "has no running member"))
 }
 
+/// A dump is loaded by an ordinary job, so its client says what that job is for.
+fn announce_load(controller: &Controller, call: &Call) -> Result<(), ApiError> {
+    let view = find(controller, call, Role::AppDeploy)?;
+    check_data(controller, call, &view, "load a dump over the data of the database")?;
+    let action = format!("began to load a dump into the database of {APP}");
+    audit::note_as(controller, call, Some(&view.wanted.app), "load".to_owned(), Some(action));
+    Ok(())
+}
+
 pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<Rows, ApiError> {
+    if call.flag("before_load") {
+        return announce_load(controller, call).map(|()| Rows::default());
+    }
     let role = match tool {
         Tool::Summary | Tool::Metrics | Tool::Backups | Tool::Histories | Tool::Key => Role::AppRead,
         // Loading a dump begins with a backup.
@@ -358,15 +370,11 @@ pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<R
         _ => Role::AppAdmin,
     };
     let view = find(controller, call, role)?;
-    if call.flag("before_load") {
-        check_data(controller, call, &view, "load a dump over the data of the database")?;
-    }
     if tool == Tool::Key {
         permissions::need_cluster_admin(call.by(), "the key of the backups")?;
     }
     if role != Role::AppRead || tool == Tool::Key {
         let action = match tool {
-            Tool::Backup if call.flag("before_load") => format!("began to load a dump into the database of {APP}"),
             Tool::Backup => format!("backed up the database of {APP}"),
             Tool::Key => format!("read the key of the backups of the database of {APP}"),
             _ => format!("ran the tool {} on the database of {APP}", json(&tool)),

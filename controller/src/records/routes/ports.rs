@@ -3,7 +3,7 @@
 use api::controller::HostPortRule;
 use api::objects::{HOST_PORTS_SETTING, SETTINGS, Setting};
 use store_client::StoreClient;
-use types::access::{Principal, Role};
+use types::access::{Guarded as _, Principal, Role};
 use types::app::{App, Release};
 use types::{ApiError, Fault};
 
@@ -58,6 +58,10 @@ pub(crate) fn check_role(
     before: Option<&Release>,
 ) -> Result<(), ApiError> {
     for port in host_ports(release).filter(|port| !before.into_iter().flat_map(host_ports).any(|old| old == *port)) {
+        if app.is_restricted() {
+            let text = format!("a preview of the role app-preview cannot publish the host port {port}");
+            return Err(Fault::RoleTooSmall.error(text).hint("its URL reaches it over HTTP"));
+        }
         let role = if TCP_PORTS.contains(&port) { Role::AppAdmin } else { Role::ClusterAdmin };
         if !by.grant.allows(role, app) && rule(store)?.restricted {
             let error =

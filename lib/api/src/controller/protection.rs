@@ -20,8 +20,8 @@ pub struct Confirmation {
     pub id: String,
     /// The action, such as `delete app shop`.
     pub action: String,
-    /// The app whose admins can confirm. Without one, that needs the role `cluster-admin`.
-    pub app: Option<AppId>,
+    /// The apps that it affects. Confirming needs the role `app-admin` for all of them, or `cluster-admin` if there are none.
+    pub apps: Vec<AppId>,
     /// The caller that wants it.
     pub requested_by: String,
     /// The person who has confirmed it. Until it expires, that caller can then repeat the request.
