@@ -138,6 +138,19 @@ fn confirmation_by_an_admin_in_a_browser_admits_one_request_of_one_token() {
     send(&world.client, &format!("DELETE /trash/{entry}"), &Value::Null).unwrap();
 }
 
+#[test]
+fn load_of_a_dump_needs_the_confirmation() {
+    let world = &people::world(&["blog"]);
+    controller::install_providers(&world.store).unwrap();
+    let new = endpoints::NewResource { apps: vec!["blog".into()], ..Default::default() };
+    let id = world.client.call(&endpoints::RESOURCE_CREATE, &["redis"], &new).unwrap().id;
+    let deployer = outside(world.dir.path(), &token(world, "ci", Role::AppDeploy, &["blog"]));
+    let request = format!("POST /providers/redis/resources/{id}/datastore/tool?before_load=1");
+    send(&deployer, &request, &json!("summary")).unwrap();
+    protect(&world.client, "blog", true).unwrap();
+    assert!(needs_confirmation(send(&deployer, &request, &json!("summary"))));
+}
+
 fn join_project(by: &Client, app: &str) {
     send(by, &format!("POST /apps/{app}/meta"), &json!({ "change": { types::compose::META_PROJECT: "site" } }))
         .unwrap();

@@ -32,7 +32,7 @@ pub(crate) mod connections;
 pub(crate) mod datastores;
 mod events;
 mod flynns;
-mod github;
+pub(crate) mod github;
 mod host_timeouts;
 pub(crate) mod images;
 pub(crate) mod imports;

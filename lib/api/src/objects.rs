@@ -75,7 +75,7 @@ pub const HOST_KEYS: Table<Confidential> = Table::new("objects/host-keys/");
 pub const REPOSITORIES: Table<Repository> = Table::new("objects/repositories/");
 
 /// The GitHub App: one row, [`LATEST`].
-pub const GITHUB_APP: Table<crate::controller::GithubAppRecord> = Table::new("objects/github-app/");
+pub const GITHUB_APP: Table<crate::controller::github::GithubAppRecord> = Table::new("objects/github-app/");
 
 /// Connections to git repositories, by app id. The row of a deleted app stays until its purge.
 pub const CONNECTIONS: Table<crate::controller::connections::ConnectionRecord> = Table::new("objects/connections/");

@@ -2,6 +2,7 @@
 
 /// The functions that commit more than one change, with the reason why a crash between them does no harm.
 const EXCEPTIONS: &[(&str, &str)] = &[
+    ("access/holdings.rs::assign", "the named token is assigned last, and the same request assigns the remaining ones"),
     ("cluster/scheduled_backups.rs::resume", "the cluster is listed as paused until the last commit"),
     ("routes/acme.rs::enable", "the setting is written last, and the same request changes the remaining routes"),
     ("routes/domain.rs::migrate", "old names keep working, and the same request adds the remaining routes"),

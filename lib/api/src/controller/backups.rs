@@ -156,7 +156,7 @@ pub enum BackupObject {
     /// An alert destination.
     AlertDestination(Box<crate::alerts::DestinationRecord>),
     /// The GitHub App.
-    GithubApp(Box<super::GithubAppRecord>),
+    GithubApp(Box<super::github::GithubAppRecord>),
     /// A user.
     User(Box<crate::users::UserRecord>),
     /// An SSH key.
