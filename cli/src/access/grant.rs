@@ -42,7 +42,7 @@ pub(crate) struct GrantFlags {
     #[arg(long)]
     role: Option<Role>,
     /// Limit it to an app, or to the present apps of project:NAME[/ENVIRONMENT]; repeat for several; default: all your apps
-    #[arg(long = "for", value_name = "APP")]
+    #[arg(long = "for", value_name = "APP", value_delimiter = ',')]
     apps: Vec<String>,
     /// Create it for the team, so that it outlasts your user, as CI needs it
     #[arg(long)]
@@ -78,6 +78,9 @@ pub(crate) fn summary(grant: &Grant, expires_at: Option<&str>, apps: &[App]) -> 
 
 /// The note on a new token or key that does not outlast its creator.
 pub(crate) fn note_owner(ownership: &Ownership) {
+    if let Some(max) = ownership.role_max {
+        term::note(&format!("it also gets later roles, up to {max}, for any app; --for limits it to some"));
+    }
     match (&ownership.user, &ownership.parent_token) {
         (Some(user), _) => {
             term::note(&format!("it is {user}'s, and never has more permissions; --service creates one for the team"))

@@ -20,7 +20,7 @@ pub(crate) struct Users {
 #[derive(Debug, Args)]
 struct Scopes {
     /// An app, project:NAME or project:NAME/ENVIRONMENT; repeat for several; default: all apps
-    #[arg(long = "for", value_name = "SCOPE")]
+    #[arg(long = "for", value_name = "SCOPE", value_delimiter = ',')]
     apps: Vec<String>,
 }
 

@@ -245,6 +245,9 @@ pub(crate) fn show(context: &Context) -> Result<()> {
         let state = if preview.sleep.is_some() { ", asleep until its next request" } else { "" };
         term::out(&format!("Preview  of {}{state}", preview.label()));
     }
+    if app.protected {
+        term::out("Data     protected: destroying it needs a person's confirmation");
+    }
     for url in &urls {
         term::out(&format!("URL      {url}"));
     }

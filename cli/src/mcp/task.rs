@@ -172,7 +172,15 @@ impl Runner<'_> {
         addresses.extend(front.added_by.is_empty().then_some(IpAddr::V4(Ipv4Addr::LOCALHOST)));
         let url = format!("{}/{}", route_url(&front, route), path.trim_start_matches('/'));
         let is_private = url.starts_with("https:") || addresses.iter().all(IpAddr::is_loopback);
-        let cluster = self.context.elsewhere()?.filter(|_| is_private && routes.iter().any(|route| route.policy.login));
+        let has_login = routes.iter().any(|route| route.policy.login);
+        if route.policy.login && !is_private {
+            let text = format!("{url} has a login and no HTTPS, so the token would cross the network in clear text");
+            return Err(types::Fault::Validation
+                .error(text)
+                .hint("an admin can turn HTTPS on with `slipway acme on`")
+                .into());
+        }
+        let cluster = self.context.elsewhere()?.filter(|_| is_private && has_login);
         let headers = Vec::from_iter(cluster.iter().map(|cluster| ("X-Slipway-Token", cluster.token.as_str())));
         // Each call has a thread of its own.
         outbound::confine_thread(move |_| Ok(addresses.clone()));

@@ -72,8 +72,9 @@ pub(crate) fn check_all(controller: &Controller, by: &Principal, resource: &Reso
 /// Require the role for removing a resource, and a confirmation if one of its apps is protected.
 pub(crate) fn check_removal(controller: &Controller, call: &Call, resource: &Resource) -> Result<(), ApiError> {
     check_all(controller, call.by(), resource)?;
-    let action =
-        format!("{} the resource {:.8}", if call.flag("purge") { "purge" } else { "remove" }, resource.id.as_str());
+    let verb = if call.flag("purge") { "purge" } else { "remove" };
+    let provider = resources::find_provider(controller, resource.provider.as_str())?.name;
+    let action = format!("{verb} the {provider} resource {:.8}", resource.id.as_str());
     protection::check_users(controller, call.by(), &resource.apps, &action)
 }
 

@@ -129,7 +129,8 @@ pub(crate) fn admit(controller: &Controller, by: Principal, needs: Needs, call: 
         Ok(grant) => Ok(Principal { grant, ..by }),
         Err(error) => {
             if error.code == Code::Forbidden {
-                records::audit::refused(controller, &by, call, &error);
+                let app = matches!(needs, Needs::App(_)).then(|| controller.app(call.param(0)).ok()).flatten();
+                records::audit::refused(controller, &by, call, app.map(|row| row.value.id), &error);
             }
             Err(error)
         }

@@ -62,7 +62,7 @@ fn draft_from(
     origin: Origin,
 ) -> Result<Draft, ApiError> {
     let app = controller.app(&new.app_id)?.value;
-    permissions::check(call.by(), Role::AppDeploy, &app, &new.app_id)?;
+    crate::records::credentials::check(&controller.store, call.by(), Role::AppDeploy, &app, &new.app_id)?;
     let queue = queue::of(controller, &app)?;
     let coming = queue.coming().filter(|_| new.deploy);
     let before = coming.or(app.release.as_ref()).map(|id| controller.release(id.as_str())).transpose()?;

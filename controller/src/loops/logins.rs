@@ -30,11 +30,12 @@ pub(crate) fn run(controller: &Controller) {
     let prefixes = [apps.as_str(), TOKENS.prefix(), SESSIONS.prefix(), USERS.prefix(), OIDC.prefix()];
     let Ok(changed) = controller.store.changed(&prefixes, &controller.shutdown) else { return };
     while !controller.shutdown.asked() {
-        match round(controller) {
+        let outcome = round(controller);
+        controller.shutdown.wait_for(GAP);
+        match outcome {
             Ok(()) => drop(changed.wait(INTERVAL)),
             Err(error) => log::warn!(error:% = error; "logins not updated; retrying"),
         }
-        controller.shutdown.wait_for(GAP);
     }
 }
 

@@ -20,6 +20,7 @@ use types::{ApiError, Code};
 use self::observe::{Memory, Snapshot};
 use super::runner::{Open, Operation, State};
 use crate::changes::resources::provider::{self, Rotation};
+use crate::records::change::wording::APP;
 use crate::records::change::{By, Caller, Change};
 use crate::records::resources::{self, operation};
 use crate::records::secrets;
@@ -110,11 +111,7 @@ impl Operation for ResourceChange {
         let rows = RESOURCE_OPERATIONS.list(&controller.store, &[app.id.as_str()])?.0.into_iter();
         let describe = |row: Row<OperationRecord>| {
             let operation = &row.value.operation;
-            let purpose = match operation.action {
-                ResourceAction::Add => "addition",
-                ResourceAction::Rotate => "rotation",
-                ResourceAction::Remove => "removal",
-            };
+            let purpose = purpose(operation.action);
             let progress = format!("{:?}", operation.phase).to_lowercase();
             let is_unused = matches!(operation.phase, OperationPhase::Provisioning | OperationPhase::Starting);
             let listed = Listed {
@@ -134,6 +131,19 @@ impl Operation for ResourceChange {
             Snapshot::read(controller, &row.id, &Memory { credentials: None, progress_at: os::clock::now() })?;
         snapshot.map_or_else(|| Ok(Change::new()), |snapshot| steps::undo(controller, &snapshot, cause))
     }
+}
+
+fn purpose(action: ResourceAction) -> &'static str {
+    match action {
+        ResourceAction::Add => "addition",
+        ResourceAction::Rotate => "rotation",
+        ResourceAction::Remove => "removal",
+    }
+}
+
+/// A step's change with its words for the audit log.
+fn described(change: Change, snapshot: &Snapshot) -> Change {
+    change.described(format!("continued the {} of a resource of {APP}", purpose(snapshot.record.operation.action)))
 }
 
 impl ResourceChange {
@@ -171,7 +181,8 @@ impl ResourceChange {
         let made = provider::make(controller, caller, &provider, &operation.resource, &config)?;
         let recorded = controller.writer.commit(By::Caller(caller), || {
             let now = Snapshot::read(controller, &self.id, &self.memory)?;
-            Ok((now.map_or_else(|| Ok(Change::new()), |now| steps::provisioned(controller, &now, &made))?, ()))
+            let change = now.map_or_else(|| Ok(Change::new()), |now| steps::provisioned(controller, &now, &made))?;
+            Ok((described(change, snapshot), ()))
         });
         // A deposed leader can record nothing. If its successor has undone the operation, this call created the resource again.
         if recorded.is_err()
@@ -198,7 +209,7 @@ impl ResourceChange {
         let committed = controller.writer.commit(By::Caller(caller), || {
             let now = Snapshot::read(controller, &self.id, &self.memory)?;
             let now = now.filter(|now| now.revision == seen.revision && now.step == seen.step);
-            Ok((now.as_ref().map_or_else(|| Ok(Change::new()), &build)?, ()))
+            Ok((described(now.as_ref().map_or_else(|| Ok(Change::new()), &build)?, seen), ()))
         });
         committed.map(drop)
     }

@@ -14,7 +14,7 @@ use crate::records::change::{self, By, Caller, Change};
 use crate::records::state::Controller;
 
 /// Record that an authenticated caller was denied. Rate limited, so that a retrying client cannot fill the store.
-pub(crate) fn refused(controller: &Controller, by: &Principal, call: &Call, error: &ApiError) {
+pub(crate) fn refused(controller: &Controller, by: &Principal, call: &Call, app: Option<AppId>, error: &ApiError) {
     log::warn!(by:% = by.name, request:% = change::request(call), error:% = error; "refused");
     let now = os::clock::now();
     {
@@ -24,7 +24,7 @@ pub(crate) fn refused(controller: &Controller, by: &Principal, call: &Call, erro
         }
         *last = Some(now);
     }
-    let remarks = Remarks { refused: Some(error.message.clone()), ..Remarks::default() };
+    let remarks = Remarks { apps: Vec::from_iter(app), refused: Some(error.message.clone()), ..Remarks::default() };
     keep(controller, &Caller { principal: by.clone(), request: change::request(call) }, &remarks);
 }
 

@@ -6,10 +6,11 @@ use api::users::UserRecord;
 use os::clock::WallTime;
 use store_client::StoreClient;
 use types::access::{Grant, Origin, Ownership, Principal, Role};
-use types::app::SshKey;
+use types::app::{App, SshKey};
 use types::{ApiError, Code, Fault, KeyId};
 
 use crate::records::lookup::find_app_by_id;
+use crate::records::permissions;
 use crate::records::users::{self, Access};
 
 /// Whether a token had expired at that time.
@@ -57,6 +58,19 @@ pub(crate) fn of_key(store: &StoreClient, key: &SshKey) -> Result<Principal, Api
     let ends_ms = key.expires_at.as_deref().and_then(WallTime::parse).map_or(0, WallTime::unix_millis);
     let own = Principal::new(&format!("key {name}"), key.grant.clone());
     limited(store, Principal { ends_ms, ..own }, Some(&key.id), &key.ownership)
+}
+
+/// Require a role for an app. A request has only the caller's roles that are enough for it, so an app with a lower one is looked up
+/// again: it is not missing.
+pub(crate) fn check(store: &StoreClient, by: &Principal, role: Role, app: &App, asked: &str) -> Result<(), ApiError> {
+    let Err(error) = permissions::check(by, role, app, asked) else { return Ok(()) };
+    let token = by.origin.credential.as_ref().map(|id| TOKENS.get(store, &[id.as_str()])).transpose()?.flatten();
+    let whole = match (token, &by.origin.ownership.user_id) {
+        (Some(token), _) => of_token(store, &token.value)?,
+        (None, Some(user)) if by.origin.is_person => person(store, &users::get(store, user)?, None)?,
+        _ => return Err(error),
+    };
+    permissions::check(&whole, role, app, asked).and(Err(error))
 }
 
 /// The permissions of a project's file: those that its connector had, and still has.

@@ -77,7 +77,16 @@ pub(crate) fn too_little(by: &Principal, role: Role, what: &str) -> ApiError {
 }
 
 fn lacking(by: &Principal, own: Role, role: Role, what: &str) -> ApiError {
-    Fault::RoleTooSmall.error(format!("{what} needs the role {role}, and {} has {own}", by.name))
+    let error = Fault::RoleTooSmall.error(format!("{what} needs the role {role}, and {} has {own}", by.name));
+    match (own, &by.origin.ownership.user) {
+        (Role::AppPreview, _) => error.hint(
+            "that role works in previews: use `slipway deploy . --preview BRANCH`, and name the preview with --app",
+        ),
+        (_, Some(_)) => error.hint(
+            "`slipway user show` lists your roles, and an admin can add one with `slipway user grant NAME --role ROLE`",
+        ),
+        (_, None) => error,
+    }
 }
 
 /// The part of a grant that has at least `role`, including the previews that a lower role administers.

@@ -21,7 +21,11 @@ use crate::records::logins;
 pub(crate) fn is_name(name: &str) -> bool {
     let is_plain = name.chars().all(|c| c.is_alphanumeric() || "-_.@+'|:".contains(c));
     let has_start = name.starts_with(char::is_alphanumeric);
-    is_plain && has_start && name.chars().count() <= USER_NAME_CHARS_MAX && name != api::controller::CURRENT
+    is_plain
+        && has_start
+        && name.matches('@').count() <= 1
+        && name.chars().count() <= USER_NAME_CHARS_MAX
+        && name != api::controller::CURRENT
 }
 
 fn name_key(name: &str) -> String {

@@ -112,7 +112,12 @@ fn leaks(client: &Client, requests: &[String]) -> Vec<String> {
 fn contractor_changes_nothing_in_production_and_reads_no_secret() {
     let (cluster, release) = furnished();
     let world = &cluster.world;
-    send(&world.client, "PUT /apps/blog/preview-settings", &json!({ "source": "blog", "inherit": [] })).unwrap();
+    send(
+        &world.client,
+        "PUT /apps/blog/preview-settings",
+        &json!({ "source": "blog", "inherit": [], "password": true }),
+    )
+    .unwrap();
     let contractor = client(world, Role::AppPreview);
     let preview = open(world, &contractor, "try");
     assert_eq!(preview.preview.as_ref().unwrap().settings.source, None, "data that is not scrubbed is withheld");
@@ -155,6 +160,13 @@ fn contractor_changes_nothing_in_production_and_reads_no_secret() {
     let accepted = into_production.iter().filter(|(request, body)| send(&contractor, request, body).is_ok());
     assert_eq!(Vec::from_iter(accepted), [] as [&(String, Value); 0]);
 
+    let route = contractor.call(&endpoints::ROUTES, &[own], &()).unwrap().remove(0).id;
+    for (request, body) in [
+        (format!("PUT /apps/{own}/routes/http/{route}"), json!({ "policy": {} })),
+        ("POST /releases".to_owned(), json!({ "app_id": "blog" })),
+    ] {
+        assert_eq!(send(&contractor, &request, &body).unwrap_err().fault(), types::Fault::RoleTooSmall, "{request}");
+    }
     let narrow = json!({ "name": "narrow", "role": "app-admin", "apps": [own] });
     let narrow: endpoints::MadeToken =
         serde_json::from_str(&send(&contractor, "POST /tokens", &narrow).unwrap()).unwrap();

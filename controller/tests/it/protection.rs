@@ -139,16 +139,22 @@ fn confirmation_by_an_admin_in_a_browser_admits_one_request_of_one_token() {
 }
 
 #[test]
-fn load_of_a_dump_needs_the_confirmation() {
+fn dump_is_recorded_and_its_load_needs_the_confirmation() {
     let world = &people::world(&["blog"]);
     controller::install_providers(&world.store).unwrap();
     let new = endpoints::NewResource { apps: vec!["blog".into()], ..Default::default() };
     let id = world.client.call(&endpoints::RESOURCE_CREATE, &["redis"], &new).unwrap().id;
-    let deployer = outside(world.dir.path(), &token(world, "ci", Role::AppDeploy, &["blog"]));
+    let [deployer, admin] = [Role::AppDeploy, Role::AppAdmin]
+        .map(|role| outside(world.dir.path(), &token(world, role.as_str(), role, &["blog"])));
     let request = format!("POST /providers/redis/resources/{id}/datastore/tool?before_load=1");
     send(&deployer, &request, &json!("summary")).unwrap();
     protect(&world.client, "blog", true).unwrap();
     assert!(needs_confirmation(send(&deployer, &request, &json!("summary"))));
+    send(&deployer, &request.replace("before_load", "before_dump"), &json!("summary")).unwrap();
+    assert!(needs_confirmation(send(&admin, "DELETE /apps/blog", &Value::Null)));
+    let log = admin.call_query(&endpoints::AUDIT, &[], &[("app", "blog")], &()).unwrap();
+    let newest = Vec::from_iter(log.iter().take(2).map(|entry| entry.action.as_str()));
+    assert_eq!(newest, ["was refused DELETE /apps/blog", "exported a dump of the database of blog"]);
 }
 
 fn join_project(by: &Client, app: &str) {

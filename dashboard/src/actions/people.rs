@@ -97,8 +97,8 @@ pub(super) fn protect(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
 }
 
 pub(super) fn confirm(request: &Request<'_>) -> Result<Outcome, ApiError> {
-    request.api.call(&endpoints::CONFIRM, &[request.param(0)], &())?;
-    Ok(Outcome::Done("Confirmed".to_owned()))
+    let confirmed = request.api.call(&endpoints::CONFIRM, &[request.param(0)], &())?;
+    Ok(Outcome::Go("Confirmed".to_owned(), format!("{}{}", api::dashboard::CONFIRM_PATH, confirmed.id)))
 }
 
 /// The role, the apps and the lifetime in seconds of a new token or key.

@@ -453,8 +453,9 @@ endpoints! {
     /// Change a datastore's settings, or start an operation on it.
     DATASTORE_CHANGE: post "/providers/:provider/resources/:resource/datastore", Needs::Some(Role::AppAdmin), DatastoreChange => DatastoreStatus;
     /// Run a tool in a member of a datastore. All tools except `summary`, `metrics` and `backups` require the role
-    /// `app-admin`. With the query `before_load` no tool runs: it announces the load of a dump, which a protected app refuses.
-    DATASTORE_TOOL: post "/providers/:provider/resources/:resource/datastore/tool" ["before_load"], Needs::Some(Role::AppRead), Tool => Rows;
+    /// `app-admin`. With the query `before_dump` or `before_load` no tool runs: it announces a dump for the audit log, or the load of one,
+    /// which a protected app refuses.
+    DATASTORE_TOOL: post "/providers/:provider/resources/:resource/datastore/tool" ["before_dump" "before_load"], Needs::Some(Role::AppRead), Tool => Rows;
     /// List the additional logins of a PostgreSQL datastore, with their URLs.
     DATASTORE_LOGINS: get "/providers/:provider/resources/:resource/datastore/logins", Needs::Some(Role::AppAdmin), () => Vec<DatastoreLogin>;
     /// Open a tunnel to the database port of a datastore's primary. Requires `Upgrade: slipway-bytes/0`.
@@ -738,7 +739,7 @@ endpoints! {
     TOKENS: get "/tokens", Needs::Some(Role::AppRead), () => Vec<Token>;
     /// Revoke a token by id or name. With the query `descendants`, also revoke the tokens and keys that it created, and theirs.
     TOKEN_DELETE: delete "/tokens/:token" ["descendants"], Needs::Some(Role::AppRead), () => RevokedToken;
-    /// List the users, with those of their roles that the caller could have given.
+    /// List the users, with their roles for all apps and those that the caller could have given.
     USERS: get "/users", Needs::Some(Role::AppAdmin), () => Vec<User>;
     /// Create a user, or find the one of that name, and return an invitation link for a passkey.
     USER_INVITE: post "/users", Needs::Cluster, NewUser => UserInvitation;

@@ -119,6 +119,7 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
             bail!(no_terminal("slipway pg restore < FILE"))
         }
         PgVerb::Dump(passed) => {
+            chosen.announce("before_dump")?;
             return chosen.client(r#"pg_dump -d "$URL" --format=custom --no-owner --no-acl"#, passed);
         }
         PgVerb::Restore { at: None, consent, passed } => return restore(&chosen, consent, passed),
@@ -203,7 +204,7 @@ fn newest_clients(chosen: &Chosen<'_>) -> Result<ArtifactId> {
 fn restore(chosen: &Chosen<'_>, consent: Consent, passed: Passed) -> Result<ExitCode> {
     let name = chosen.app.name.as_str();
     consent.confirm_beside_input(&format!("replacing tables of {name} with those of a dump"), name)?;
-    chosen.announce_load()?;
+    chosen.announce("before_load")?;
     // Printed first, because it is needed most after an interruption.
     let latest_ms = chosen.reaches(os::clock::wall()).unwrap_or(0);
     term::note(

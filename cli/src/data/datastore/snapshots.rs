@@ -88,9 +88,9 @@ impl Chosen<'_> {
         self.tool(Tool::Backup)
     }
 
-    /// Have the load of a dump recorded, or refused for a protected app. An earlier controller only returns the summary.
-    pub(super) fn announce_load(&self) -> Result<()> {
-        let query = [("before_load", "1")];
+    /// Have a dump or its load recorded, or refused for a protected app. An earlier controller only returns the summary.
+    pub(super) fn announce(&self, flag: &str) -> Result<()> {
+        let query = [(flag, "1")];
         self.controller.call_query(&endpoints::DATASTORE_TOOL, &path(&self.resource), &query, &Tool::Summary)?;
         Ok(())
     }
@@ -159,6 +159,7 @@ impl Chosen<'_> {
             let error = Fault::Validation.error("a dump is not for a terminal");
             bail!(error.hint(format!("slipway {} dump > FILE", self.command())));
         }
+        self.announce("before_dump")?;
         self.client(script.trim_end(), passed)
     }
 
@@ -179,7 +180,7 @@ impl Chosen<'_> {
         }
         let doing = format!("replacing data of {} with a dump", view.wanted.name);
         load.consent.confirm_beside_input(&doing, self.app.name.as_str())?;
-        self.announce_load()?;
+        self.announce("before_load")?;
         // Printed first, because it is needed most after an interruption.
         self.prepare_undo(load.undo)?.iter().for_each(|undo| term::note(undo));
         self.client(script.trim_end(), passed)

@@ -96,7 +96,7 @@ impl Unit {
 
 /// Apply `KEY=VALUE` settings to a policy.
 pub(super) fn apply(policy: &Policy, pairs: &[String]) -> Result<Policy, ApiError> {
-    pairs.iter().try_fold(policy.clone(), |policy, typed| {
+    let mut new = pairs.iter().try_fold(policy.clone(), |policy, typed| {
         let (whole, text) = pair(typed)?;
         let (key, name) = whole.split_at(whole.find('.').map_or(whole.len(), |dot| dot + 1));
         let (_, field, unit) = KEYS.iter().find(|(known, ..)| *known == key).ok_or_else(|| unknown(whole))?;
@@ -113,7 +113,11 @@ pub(super) fn apply(policy: &Policy, pairs: &[String]) -> Result<Policy, ApiErro
         }
         *place = fields.into();
         serde_json::from_value(all).map_err(|error| wrong(whole, &error.to_string()))
-    })
+    })?;
+    if policy.login && !new.login {
+        new.login_exempt.clear();
+    }
+    Ok(new)
 }
 
 fn wrong(key: &str, why: &str) -> ApiError {
@@ -156,6 +160,7 @@ mod tests {
         assert_eq!(rows(&policy).iter().map(|row| row.join("=")).collect::<Vec<_>>(), typed);
         let back: Vec<String> = rows(&policy).iter().map(|row| format!("{}=default", row[0].to_lowercase())).collect();
         assert_eq!(apply(&policy, &back).unwrap(), Policy::default());
+        assert!(apply(&policy, &["login=off".to_owned()]).unwrap().login_exempt.is_empty());
         for bad in [
             "rate",
             "rat=1",

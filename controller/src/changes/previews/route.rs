@@ -127,6 +127,19 @@ pub(crate) fn protect(controller: &Controller, app: &App, new: &NewRoute) -> Res
     Ok(new)
 }
 
+/// Refuse a policy that would open a preview which the admins of its parent have closed.
+pub(crate) fn check_closed(controller: &Controller, app: &App, policy: &Policy) -> Result<(), ApiError> {
+    let Some(preview) = &app.preview else { return Ok(()) };
+    let (password, login) = access(controller, &controller.app(preview.parent.as_str())?.value, &preview.settings)?;
+    if (login && !policy.login) || (password.is_some() && policy.password_sha256.is_none()) {
+        let text = format!("{} is a preview of the role app-preview, which keeps its login and its password", app.name);
+        return Err(types::Fault::RoleTooSmall
+            .error(text)
+            .hint("an admin of the parent can change `slipway previews on`"));
+    }
+    Ok(())
+}
+
 /// The password and the login of these settings, or else those that the parent requires.
 fn access(
     controller: &Controller,

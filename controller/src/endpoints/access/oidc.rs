@@ -233,7 +233,7 @@ pub(crate) fn finish(controller: &Controller, call: &Call, request: &OidcSignIn)
         if error.code == Code::Forbidden {
             let name =
                 format!("user {}", os::text::printable(identity.address.as_deref().unwrap_or(claims.name()), 100));
-            audit::refused(controller, &Principal { name, ..call.by().clone() }, call, error);
+            audit::refused(controller, &Principal { name, ..call.by().clone() }, call, None, error);
         }
     })?;
     let parent = SessionParent::Oidc { settings: record.id.clone(), subject: identity.subject.clone() };

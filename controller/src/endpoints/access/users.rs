@@ -68,12 +68,12 @@ fn active(user: UserRecord) -> Result<UserRecord, ApiError> {
     if user.removed_at.is_none() { Ok(user) } else { Err(error.hint("`slipway user invite NAME` lets them in again")) }
 }
 
-/// A user with the roles that the caller administers.
+/// A user with the roles that the caller administers, and those for all apps.
 fn shown(store: &StoreClient, by: &Principal, user: &UserRecord) -> Result<User, ApiError> {
     let is_whole = by.grant.role == Role::ClusterAdmin || by.origin.ownership.user_id.as_ref() == Some(&user.id);
     let user = users::shown(store, user, |binding| {
         let grant = scopes::grant(store, binding)?;
-        Ok(is_whole || (grant != Grant::nothing() && by.grant.includes(&grant)))
+        Ok(is_whole || binding.scope == Scope::All || (grant != Grant::nothing() && by.grant.includes(&grant)))
     })?;
     Ok(if is_whole { user } else { User { passkeys: Vec::new(), ..user } })
 }
@@ -118,8 +118,9 @@ fn held_scope(store: &StoreClient, user: &UserRecord, text: Option<&str>) -> Res
         }
     }
     let text = format!("user {} was given no role for {}", user.name, text.unwrap_or("all apps"));
-    Err(ApiError::new(Code::NotFound, text)
-        .hint("`slipway user` lists the roles; one from an OpenID rule ends with that rule"))
+    Err(ApiError::new(Code::NotFound, text).hint(
+        "name its app with --for; `slipway user` lists the roles, and one from an OpenID rule ends with that rule",
+    ))
 }
 
 /// A user after a change of their roles.
@@ -169,6 +170,12 @@ fn with_role(
     Ok(user)
 }
 
+/// The present apps of some scopes.
+fn apps_in(store: &StoreClient, by: &Principal, scopes: &[String]) -> Vec<types::AppId> {
+    let found = scopes.iter().filter_map(|name| scopes::find(store, by, name).ok());
+    found.flat_map(|(_, apps)| apps).map(|app| app.id).collect()
+}
+
 fn set_role(controller: &Controller, call: &Call, change: &RoleChange) -> Result<User, ApiError> {
     let store = &controller.store;
     let (user, _) = controller.writer.commit(call, || {
@@ -179,9 +186,8 @@ fn set_role(controller: &Controller, call: &Call, change: &RoleChange) -> Result
             Some(role) => format!("gave {} the role {role} for {scopes}", user.name),
             None => format!("took the role for {scopes} from {}", user.name),
         };
-        let apps =
-            change.apps.iter().filter_map(|name| scopes::find(store, call.by(), name).ok()).flat_map(|(_, apps)| apps);
-        Ok((users::put(Change::new(), Some(&old), &user).described(action).filed_under(apps.map(|app| app.id)), user))
+        let apps = apps_in(store, call.by(), &change.apps);
+        Ok((users::put(Change::new(), Some(&old), &user).described(action).filed_under(apps), user))
     })?;
     shown(store, call.by(), &user)
 }
@@ -219,7 +225,8 @@ fn invite(controller: &Controller, call: &Call, new: &NewUser) -> Result<UserInv
         let inviter = by.origin.ownership.user_id.clone();
         user.invitation = Some(InvitationRecord { proof: digest(&secret), expires_ms, inviter });
         let role = new.role.map(|role| format!(" with the role {role}")).unwrap_or_default();
-        Ok((users::put(Change::new(), old.as_ref(), &user).described(format!("invited {}{role}", user.name)), user))
+        let change = users::put(Change::new(), old.as_ref(), &user).filed_under(apps_in(store, by, &new.apps));
+        Ok((change.described(format!("invited {}{role}", user.name)), user))
     })?;
     let pin = controller.setting(PIN_SETTING)?;
     let closed =

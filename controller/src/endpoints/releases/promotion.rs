@@ -13,8 +13,8 @@ use types::{ApiError, Fault, ProcessType};
 
 use crate::changes::deployments::queue;
 use crate::records::ids::new_id;
+use crate::records::releases;
 use crate::records::state::Controller;
-use crate::records::{permissions, releases};
 
 /// The names in a warning.
 const NAMES_SHOWN_MAX: usize = 20;
@@ -36,8 +36,7 @@ impl Sides {
         let target = controller.app(call.param(0))?.value;
         let source = controller.app(from)?.value;
         // A slug can hold secrets, so a lower role for the source is not enough.
-        permissions::check(call.by(), Role::AppRead, &source, from)
-            .map_err(|error| error.hint("a promotion needs the role app-deploy for both apps"))?;
+        crate::records::credentials::check(&controller.store, call.by(), Role::AppDeploy, &source, from)?;
         if source.id == target.id {
             return Err(
                 ApiError::invalid("from", "must be another app").hint("`slipway rollback` deploys an earlier release")

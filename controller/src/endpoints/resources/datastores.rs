@@ -350,18 +350,24 @@ fn runner(view: &View, tool: Tool) -> Result<&Member, ApiError> {
     spare.or(view.members.values().next()).ok_or_else(|| datastores::not_now(view, "has no running member"))
 }
 
-/// A dump is loaded by an ordinary job, so its client says what that job is for.
-fn announce_load(controller: &Controller, call: &Call) -> Result<(), ApiError> {
+/// A dump is written and loaded by an ordinary job, so its client says what that job is for.
+fn announce(controller: &Controller, call: &Call) -> Result<(), ApiError> {
     let view = find(controller, call, Role::AppDeploy)?;
-    check_data(controller, call, &view, "load a dump over the data of the database")?;
-    let action = format!("began to load a dump into the database of {APP}");
-    audit::note_as(controller, call, Some(&view.wanted.app), "load".to_owned(), Some(action));
+    let words = match call.flag("before_load") {
+        true => {
+            check_data(controller, call, &view, "load a dump over the data of the database")?;
+            "began to load a dump into"
+        }
+        false => "exported a dump of",
+    };
+    let action = format!("{words} the database of {APP}");
+    audit::note_as(controller, call, Some(&view.wanted.app), "dump".to_owned(), Some(action));
     Ok(())
 }
 
 pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<Rows, ApiError> {
-    if call.flag("before_load") {
-        return announce_load(controller, call).map(|()| Rows::default());
+    if call.flag("before_load") || call.flag("before_dump") {
+        return announce(controller, call).map(|()| Rows::default());
     }
     let role = match tool {
         Tool::Summary | Tool::Metrics | Tool::Backups | Tool::Histories | Tool::Key => Role::AppRead,

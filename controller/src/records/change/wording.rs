@@ -214,6 +214,7 @@ fn object(event: &Event) -> Option<String> {
         "route" | "route_deletion" => {
             format!("{}{}", text("domain")?, text("path").filter(|path| *path != "/").unwrap_or_default())
         }
+        "token" => format!("{} ({})", text("name")?, text("role")?),
         "key" | "key_deletion" => format!("{} {}", text("fingerprint")?, text("comment").unwrap_or_default()),
         "scale" | "scale_request" => {
             let counts = data["new_processes"].as_object().or(data["processes"].as_object())?;
