@@ -179,7 +179,7 @@ pub struct UserDetail {
 }
 
 /// A revoked token.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RevokedToken {
     /// Its id.
@@ -189,6 +189,24 @@ pub struct RevokedToken {
     pub revoked: Holdings,
     /// The access and the traces that remain.
     pub remaining: Holdings,
+}
+
+/// Generated clients know this response as a `Deleted`, so its schema extends that one.
+impl JsonSchema for RevokedToken {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "RevokedToken".into()
+    }
+
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        let (deleted, holdings) = (generator.subschema_for::<Deleted>(), generator.subschema_for::<Holdings>());
+        let own =
+            schemars::json_schema!({ "type": "object", "properties": { "revoked": holdings, "remaining": holdings } });
+        schemars::json_schema!({ "allOf": [deleted, own] })
+    }
 }
 
 /// A request to give tokens and keys of the team to a user.

@@ -534,7 +534,7 @@ faults! {
             ["create one with `slipway token create NAME` on a host"];
         /// The token is not recognized.
         TokenUnknown = "token_unknown", Unauthorized,
-            "It was revoked, is mistyped, or belongs to another cluster.",
+            "It was revoked or its user removed, is mistyped, or belongs to another cluster.",
             ["on a host, `slipway token list` lists the tokens, and `slipway token create NAME` creates another"];
         /// The token has expired.
         TokenExpired = "token_expired", Unauthorized,
@@ -818,7 +818,7 @@ faults! {
         /// The route's login does not admit the request.
         LoginRefused = "login_refused", Forbidden,
             "HTTP 403. The user or token has no role for the app, or a page of another site sent the request.",
-            ["ask an admin for a role: `slipway user grant NAME app-read`"];
+            ["ask an admin for a role: `slipway user grant NAME --role app-read`"];
         /// The client exceeded the route's rate limit.
         RouteRate = "route_rate", RateLimited,
             "HTTP 429. The route's policy sets a `rate` per client address.",
