@@ -205,7 +205,7 @@ impl Deployer {
             _ => self.order.timeout + canary::held(&self.order, observed),
         };
         if observed.step >= after {
-            let last = observed.failures.last().map(|failure| failure.reason.clone());
+            let last = observed.failures.last().map(|failure| (failure.job.clone(), failure.reason.clone()));
             self.time_out(observed, Reason::StepTimeout { waiting, after, last }, effects);
         } else {
             self.due_in(now, after - observed.step);

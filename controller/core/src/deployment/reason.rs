@@ -107,8 +107,8 @@ pub enum Reason {
         waiting: Waiting,
         /// The step timeout.
         after: Duration,
-        /// How the last failed job ended, if one did.
-        last: Option<DownReason>,
+        /// The last job that failed, if one did, and how it ended.
+        last: Option<(JobId, DownReason)>,
     },
     /// The whole deployment timed out.
     Limit {
@@ -156,9 +156,9 @@ impl Reason {
         match self {
             Reason::Crashed { job, .. } | Reason::Command { job, .. } => Some(job),
             Reason::StillStarting { job, .. } => job.as_ref(),
-            Reason::StepTimeout { .. } | Reason::Limit { .. } | Reason::Aborted { .. } | Reason::Recorded { .. } => {
-                None
-            }
+            // The job that has replaced it may have printed nothing yet.
+            Reason::StepTimeout { last, .. } => last.as_ref().map(|(job, _)| job),
+            Reason::Limit { .. } | Reason::Aborted { .. } | Reason::Recorded { .. } => None,
         }
     }
 }
@@ -178,7 +178,7 @@ impl fmt::Display for Reason {
             }
             Reason::StepTimeout { waiting, after, last } => {
                 write!(f, "{waiting} after {} s", after.as_secs())?;
-                last.as_ref().map_or(Ok(()), |last| write!(f, "; the last job to fail: {last}"))
+                last.as_ref().map_or(Ok(()), |(_, last)| write!(f, "; the last job to fail: {last}"))
             }
             Reason::Limit { waiting, after } => {
                 write!(f, "the deployment timed out after {} s", after.as_secs())?;

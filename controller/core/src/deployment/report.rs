@@ -266,7 +266,7 @@ impl Report<'_> {
             Reason::Crashed { process_type, reason, .. } => (process_type, Some(reason)),
             Reason::StillStarting { process_type, .. } => return self.still_starting(process_type),
             Reason::StepTimeout { waiting: Waiting::Up { process_type, blocked: 0, .. }, last, .. } => {
-                (process_type, last.as_ref())
+                (process_type, last.as_ref().map(|(_, end)| end))
             }
             _ => return Vec::new(),
         };

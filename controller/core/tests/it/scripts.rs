@@ -208,7 +208,9 @@ impl Session {
                 Effect::Rollback(reason) => {
                     self.cell.record.step = self.now;
                     self.back = Some(reason.to_string());
-                    format!("rollback: {reason}")
+                    let is_timeout = reason.fault() == types::Fault::DeployTimeout;
+                    let log = if is_timeout && reason.job().is_some() { "; shows its output" } else { "" };
+                    format!("rollback: {reason}{log}")
                 }
                 Effect::Finish => "finish".into(),
                 Effect::LeaveRunning(reason) => format!("leave running: {reason}"),
