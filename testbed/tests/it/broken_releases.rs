@@ -108,7 +108,11 @@ const OTHERS: [Server; 5] = [
         files: &[
             ("main.py", ASGI),
             ("requirements.txt", "uvicorn\n"),
-            ("Procfile", "web: uvicorn main:app --host 0.0.0.0 --port $PORT --workers 2 --lifespan off\n"),
+            // By default it kills a worker that needs five seconds to start, as one does on a busy machine.
+            (
+                "Procfile",
+                "web: uvicorn main:app --host 0.0.0.0 --port $PORT --workers 2 --lifespan off --timeout-worker-healthcheck 120\n",
+            ),
         ],
     },
     Server {
@@ -198,9 +202,11 @@ fn shared_broken_releases_do_not_replace_a_working_one() {
 #[ignore = "slow: `script/test --all` runs it"]
 fn cluster_every_fault_of_every_server_is_refused_or_rolled_back() {
     let cluster = single_host();
+    let servers = Vec::from_iter(OTHERS.iter().chain([&GUNICORN, &BEHIND_PROXY]));
     std::thread::scope(|scope| {
-        for server in OTHERS.iter().chain([&GUNICORN, &BEHIND_PROXY]) {
-            scope.spawn(|| server.survives(&cluster, &FAULTS));
+        // All jobs of a host have one share of the machine. Eight apps that start at once can exceed the default timeouts with it.
+        for pair in servers.chunks(2) {
+            scope.spawn(|| pair.iter().for_each(|server| server.survives(&cluster, &FAULTS)));
         }
         // Nothing shows that a worker hangs, and it has no responses.
         WORKER.survives(&cluster, &FAULTS[..3]);
