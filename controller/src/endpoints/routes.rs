@@ -15,7 +15,6 @@ use api::objects::ROUTES;
 use controller_core::validate;
 use rpc_server::serve::Call;
 use types::AppId;
-use types::access::Guarded as _;
 use types::access::Role;
 use types::app::App;
 use types::route::{ANY_HOST, Route, RouteKind};
@@ -124,9 +123,7 @@ fn settle(
     if route.policy.login {
         check_login(controller, app, &route)?;
     }
-    if app.is_restricted() && route.kind == RouteKind::Http {
-        crate::changes::previews::route::check_closed(controller, app, &route.policy)?;
-    }
+    crate::changes::previews::route::check_closed(controller, app, &route)?;
     if route.policy.weights.len() > WEIGHTS_MAX {
         return Err(ApiError::invalid("policy.weights", &format!("may name at most {WEIGHTS_MAX} services")));
     }

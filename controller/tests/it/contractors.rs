@@ -227,3 +227,27 @@ fn preview_of_a_deployer_is_closed_to_a_contractor() {
     );
     send(&admin, "POST /tokens", &json!({ "name": "qa", "role": "app-read", "apps": [name] })).unwrap();
 }
+
+#[test]
+fn contractor_opens_no_way_around_the_login_of_a_preview() {
+    let (cluster, _) = furnished();
+    let world = &cluster.world;
+    let closed =
+        |exempt: &[&str]| json!({ "domain": "tools.example.com", "policy": { "login": true, "login_exempt": exempt } });
+    send(&world.client, "POST /apps/blog/routes", &closed(&["/up"])).unwrap();
+    let outcome = |role, branch| {
+        let by = client(world, role).timeout(None);
+        let own = open(world, &by, branch).name;
+        let route = by.call(&endpoints::ROUTES, &[own.as_str()], &()).unwrap().remove(0);
+        let exempt = |path: &str| {
+            let policy = types::route::Policy { login_exempt: vec![path.to_owned()], ..route.policy.clone() };
+            (format!("PUT /apps/{own}/routes/http/{}", route.id), json!({ "policy": policy }))
+        };
+        let admin = if role == Role::AppPreview { by } else { client(world, Role::AppAdmin).timeout(None) };
+        [exempt("/up"), exempt("/admin"), (format!("POST /apps/{own}/routes"), json!({ "type": "tcp" }))]
+            .map(|(request, body)| send(&admin, &request, &body).err().map(|error| error.fault()))
+    };
+    let refused = Some(types::Fault::RoleTooSmall);
+    assert_eq!(outcome(Role::AppPreview, "theirs"), [None, refused, refused]);
+    assert_eq!(outcome(Role::AppDeploy, "ours"), [None; 3]);
+}

@@ -4,10 +4,11 @@ use api::certificates::CERTIFICATES;
 use api::controller::NewRoute;
 use api::objects::{PREVIEW_CERTIFICATES_SETTING, SETTINGS, Setting};
 use controller_core::preview::{CERTIFICATES_PER_WEEK_MAX, take_certificate};
-use types::ApiError;
+use types::access::Guarded as _;
 use types::app::App;
 use types::preview::{Preview, PreviewSettings};
-use types::route::{ANY_HOST, Policy, Route};
+use types::route::{ANY_HOST, Policy, Route, RouteKind};
+use types::{ApiError, Fault};
 
 use crate::records::change::Change;
 use crate::records::jobs::template::service_name;
@@ -127,17 +128,28 @@ pub(crate) fn protect(controller: &Controller, app: &App, new: &NewRoute) -> Res
     Ok(new)
 }
 
-/// Refuse a policy that would open a preview which the admins of its parent have closed.
-pub(crate) fn check_closed(controller: &Controller, app: &App, policy: &Policy) -> Result<(), ApiError> {
-    let Some(preview) = &app.preview else { return Ok(()) };
-    let (password, login) = access(controller, &controller.app(preview.parent.as_str())?.value, &preview.settings)?;
-    if (login && !policy.login) || (password.is_some() && policy.password_sha256.is_none()) {
-        let text = format!("{} is a preview of the role app-preview, which keeps its login and its password", app.name);
-        return Err(types::Fault::RoleTooSmall
-            .error(text)
-            .hint("an admin of the parent can change `slipway previews on`"));
+/// Refuse a route that would open a preview of the role `app-preview` further than the admins of its parent have.
+pub(crate) fn check_closed(controller: &Controller, app: &App, route: &Route) -> Result<(), ApiError> {
+    let Some(preview) = app.preview.as_ref().filter(|_| app.is_restricted()) else { return Ok(()) };
+    let refuse = |rule: &str, hint: &str| {
+        let text = format!("{} is a preview of the role app-preview, which {rule}", app.name);
+        Err(Fault::RoleTooSmall.error(text).hint(hint.to_owned()))
+    };
+    if route.kind == RouteKind::Tcp {
+        return refuse("cannot have a TCP route", "its URL reaches it over HTTP");
     }
-    Ok(())
+    let (parent, policy) = (controller.app(preview.parent.as_str())?.value, &route.policy);
+    let (password, login) = access(controller, &parent, &preview.settings)?;
+    if (login && !policy.login) || (password.is_some() && policy.password_sha256.is_none()) {
+        return refuse("keeps its login and its password", "an admin of the parent can change `slipway previews on`");
+    }
+    // The preview's own routes count, since the parent may have dropped a path that they have inherited.
+    let known = [routes::of_app(&controller.store, &parent)?, routes::of_app(&controller.store, app)?].concat();
+    let is_new = |path: &&String| known.iter().all(|other| !other.policy.login_exempt.contains(path));
+    match policy.login_exempt.iter().find(is_new).filter(|_| login) {
+        Some(path) => refuse(&format!("cannot exempt {path} from its login"), "an admin can exempt it in the parent"),
+        None => Ok(()),
+    }
 }
 
 /// The password and the login of these settings, or else those that the parent requires.
