@@ -107,8 +107,12 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
     }
     deployments::mend_lists(&controller.store).map_err(RunError::Store)?;
     let service = |listener| table::service(Arc::clone(&controller), listener).replaceable();
-    let listening = service(Listener::Inside).guarded(access::inside).listen(&inside, shutdown)?;
-    let to_all = service(Listener::Outside).guarded(access::outside).listen(&outside, shutdown)?;
+    let listening =
+        service(Listener::Inside).guarded(access::inside).on_error(access::record_refusal).listen(&inside, shutdown)?;
+    let to_all = service(Listener::Outside)
+        .guarded(access::outside)
+        .on_error(access::record_refusal)
+        .listen(&outside, shutdown)?;
     log::info!(socket:% = inside.display(), domain:% = controller.first_domain; "controller serves");
     let ended = deployer::start(&controller).map(|deployer| {
         leader::run(&controller, |leading| {

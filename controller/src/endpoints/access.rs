@@ -34,6 +34,9 @@ use crate::records::{self, credentials, permissions};
 /// Maximum length of a self-declared caller name.
 const NAME_CHARS_MAX: usize = 100;
 
+/// The name of a caller without credentials.
+const STRANGER: &str = "a stranger";
+
 /// Identify a caller on the internal socket.
 pub(crate) fn inside(controller: &Controller, needs: Needs, call: &Call) -> Result<Principal, ApiError> {
     if let Some(app) = call.header(FOR_APP) {
@@ -68,7 +71,7 @@ fn connector(controller: &Controller, app: &types::AppId) -> Result<Principal, A
 /// Identify a caller on the external socket.
 pub(crate) fn outside(controller: &Controller, needs: Needs, call: &Call) -> Result<Principal, ApiError> {
     if needs == Needs::Nothing {
-        return Ok(Principal::new("a stranger", Grant::nothing()));
+        return Ok(Principal::new(STRANGER, Grant::nothing()));
     }
     let secret = secret_of(call).ok_or_else(|| {
         Fault::TokenMissing.error("a token is required").hint(
@@ -125,15 +128,21 @@ pub(crate) fn admit(controller: &Controller, by: Principal, needs: Needs, call: 
             Ok(permissions::narrowed_at(&by.grant, role, &app))
         }
     };
-    match admitted() {
-        Ok(grant) => Ok(Principal { grant, ..by }),
-        Err(error) => {
-            if error.code == Code::Forbidden {
-                let app = matches!(needs, Needs::App(_)).then(|| controller.app(call.param(0)).ok()).flatten();
-                records::audit::refused(controller, &by, call, app.map(|row| row.value.id), &error);
-            }
-            Err(error)
-        }
+    let grant = admitted().inspect_err(|error| record_refusal_of(controller, &by, call, error))?;
+    Ok(Principal { grant, ..by })
+}
+
+/// Put a handler's refusal into the audit log. The role that a request needs can depend on its body.
+pub(crate) fn record_refusal(controller: &Controller, call: &Call, error: &ApiError) {
+    if call.by().name != STRANGER {
+        record_refusal_of(controller, call.by(), call, error);
+    }
+}
+
+fn record_refusal_of(controller: &Controller, by: &Principal, call: &Call, error: &ApiError) {
+    if error.code == Code::Forbidden {
+        let app = call.path().starts_with("/apps/").then(|| controller.app(call.param(0)).ok()).flatten();
+        records::audit::refused(controller, by, call, app.map(|row| row.value.id), error);
     }
 }
 

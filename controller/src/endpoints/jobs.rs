@@ -285,8 +285,8 @@ pub(crate) fn ask(controller: &Controller, call: &Call, request: &OneOff) -> Res
     if known.is_some_and(|row| row.value.spec.app != request.spec.app) {
         return Err(id_taken("job", uuid));
     }
-    // Polling would fill the audit log.
-    if request.spec.process_type.as_str() != FORGE_TYPE || call.by().name != "root" {
+    // Polls and the steps of builds would fill the audit log. A build has entries of its own, which name the person.
+    if ![FORGE_TYPE, "build"].contains(&request.spec.process_type.as_str()) || call.by().name != "root" {
         log::info!(app:% = request.spec.app_name, job:% = request.id; "one-off job requested");
         audit::note(controller, call, Some(&request.spec.app), format!("job {uuid}"));
     }

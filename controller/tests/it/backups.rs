@@ -15,6 +15,7 @@ use types::app::Release;
 use types::{Code, Fault};
 
 use crate::images::Gallery;
+use crate::people::{self, ORIGIN};
 use crate::permissions::{KEY, outside, token};
 use crate::world::{LIMIT, World, digest, refusal};
 
@@ -165,6 +166,74 @@ fn restore_that_is_interrupted_after_each_object_gives_the_same_cluster() {
     assert_eq!(release(&new, "third slug", json!({})).version, 3);
     // What is deleted from now on stays deleted.
     assert_eq!(refusal(backup.send(&new, &backup.objects)).code, Code::NotFound);
+}
+
+#[test]
+fn restore_with_a_token_brings_back_users_logins_protection_and_the_github_app() {
+    let ((old, _), new) = (furnished(), Gallery::new());
+    [&old, &new].into_iter().for_each(|cluster| crate::sessions::install(&cluster.world));
+    let [kim, lee] = ["kim", "lee"].map(|name| people::join(&old.world, name, Role::AppAdmin, &["blog"]));
+    let secrets = [&kim, &lee].map(|person| {
+        let new = json!({ "name": "script", "role": "app-admin", "apps": ["blog"] });
+        let made = people::send(&person.browser, "POST /tokens", &new).unwrap();
+        serde_json::from_str::<endpoints::MadeToken>(&made).unwrap().secret
+    });
+    let unused = people::invite(&old.world.client, "max", Role::AppRead, &[]).unwrap();
+    ask(&old.world, Method::Delete, "/users/lee", Value::Null);
+    ask(
+        &old.world,
+        Method::Post,
+        "/apps/blog/routes",
+        json!({ "domain": "tools.example.com", "policy": { "login": true } }),
+    );
+    ask(&old.world, Method::Put, "/apps/blog/protection", json!({ "protected": true }));
+    let github = json!({
+        "app": { "id": 7, "name": "ours", "server": "https://github.example.test", "install_url": "", "has_webhook": true, "created_by": "root" },
+        "ca": "", "private_key": "s3cret key", "webhook_secret": "s3cret word",
+    });
+    let github: endpoints::GithubAppRecord = serde_json::from_value(github).unwrap();
+    api::objects::GITHUB_APP.put(&old.world.store, &[api::objects::LATEST], &github, None).unwrap();
+    let backup = Backup::read(download(&old.world));
+
+    // The steps of the CLI. It repeats them after a lost connection, when the app is already protected.
+    let admin = outside(new.world.dir.path(), &token(&new.world, "restorer", Role::ClusterAdmin, &[]));
+    let id = [backup.index.head.id.as_str()];
+    backup.send(&new, &[]).unwrap();
+    for _ in 0..2 {
+        admin.call(&endpoints::RESTORE_BEGIN, &[], &backup.index.head).unwrap();
+        for (number, object) in backup.objects.iter().enumerate() {
+            admin.call_query(&endpoints::RESTORE_OBJECT, &id, &[("stage", &number.to_string())], object).unwrap();
+        }
+        let staged = backup.objects.len().to_string();
+        assert_eq!(
+            admin.call_query(&endpoints::RESTORE_END, &id, &[("staged", &staged)], &()).unwrap().warnings,
+            [""; 0]
+        );
+    }
+    let user = backup.objects.iter().find(|object| matches!(object, BackupObject::User(_))).unwrap();
+    let planted = admin.call_query(&endpoints::RESTORE_OBJECT, &id, &[("partial", "1")], user);
+    assert_eq!(refusal(planted).fault(), Fault::ConfirmationRequired);
+
+    let world = &new.world;
+    for path in ["/users", "/apps/blog", "/apps/blog/routes"] {
+        assert_eq!(get(world, path), get(&old.world, path), "{path}");
+    }
+    assert_eq!(secrets.map(|secret| crate::sessions::works(&outside(world.dir.path(), &secret))), [true, false]);
+    assert!(people::sign_in(world, &lee.passkey.answer(world, ORIGIN)).is_err());
+    let browser = people::sign_in(world, &kim.passkey.answer(world, ORIGIN)).unwrap();
+    let login = endpoints::NewAppLogin { url: "https://tools.example.com/".into(), nonce_digest: "n".into() };
+    browser.call(&endpoints::APP_LOGIN_CREATE, &[], &login).unwrap();
+    let app_row = || api::dashboard::LOGINS.get(&world.store, &["apps", world.app_id("blog").as_str()]).unwrap();
+    assert!(app_row().is_some(), "routers would admit nobody");
+    assert!(people::accept(world, &unused).is_ok());
+    assert_eq!(
+        people::send(&admin, "DELETE /apps/blog", &Value::Null).unwrap_err().fault(),
+        Fault::ConfirmationRequired
+    );
+
+    let sealed = api::objects::GITHUB_APP.get(&world.store, &[api::objects::LATEST]).unwrap().unwrap().value;
+    assert!(!sealed.private_key.0.contains("s3cret") && !sealed.webhook_secret.0.contains("s3cret"));
+    assert!(Backup::read(download(world)).objects.contains(&BackupObject::GithubApp(Box::new(github))));
 }
 
 #[test]

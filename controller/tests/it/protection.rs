@@ -151,10 +151,11 @@ fn dump_is_recorded_and_its_load_needs_the_confirmation() {
     protect(&world.client, "blog", true).unwrap();
     assert!(needs_confirmation(send(&deployer, &request, &json!("summary"))));
     send(&deployer, &request.replace("before_load", "before_dump"), &json!("summary")).unwrap();
-    assert!(needs_confirmation(send(&admin, "DELETE /apps/blog", &Value::Null)));
     let log = admin.call_query(&endpoints::AUDIT, &[], &[("app", "blog")], &()).unwrap();
     let newest = Vec::from_iter(log.iter().take(2).map(|entry| entry.action.as_str()));
-    assert_eq!(newest, ["was refused DELETE /apps/blog", "exported a dump of the database of blog"]);
+    assert_eq!(newest, ["exported a dump of the database of blog", "protected blog"]);
+    let refused = world.client.call(&endpoints::AUDIT, &[], &()).unwrap().remove(1);
+    assert!(refused.action.starts_with("was refused POST") && refused.refused.unwrap().contains("blog is protected"));
 }
 
 fn join_project(by: &Client, app: &str) {
@@ -208,4 +209,17 @@ fn host_port_needs_the_role_of_a_tcp_route_where_that_rule_is_on() {
     release(&world.client, 9_100).unwrap();
     rule(false);
     release(&deployer, 9_101).unwrap();
+}
+
+#[test]
+fn restore_that_was_staged_before_an_app_was_protected_needs_the_confirmation() {
+    let world = &people::world(&[]);
+    let admin = outside(world.dir.path(), &token(world, "admin", Role::ClusterAdmin, &[]));
+    let head = crate::backups::Backup::read(crate::backups::download(world)).index.head;
+    admin.call(&endpoints::RESTORE_BEGIN, &[], &head).unwrap();
+    world.app("blog");
+    protect(&world.client, "blog", true).unwrap();
+    let end = |by: &Client| by.call(&endpoints::RESTORE_END, &[&head.id], &()).map_err(ApiError::from);
+    assert!(needs_confirmation(end(&admin)));
+    end(&world.client).unwrap();
 }

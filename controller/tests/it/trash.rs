@@ -39,7 +39,7 @@ fn names(client: &Client) -> Vec<String> {
 }
 
 /// Undelete, as soon as the old jobs have stopped.
-fn undelete(client: &Client, id: &str, name: &str, app: &str) -> Result<Undeleted, CallError> {
+pub(crate) fn undelete(client: &Client, id: &str, name: &str, app: &str) -> Result<Undeleted, CallError> {
     let new = NewUndelete { name: name.into(), app: app.into() };
     wait_until("the undelete is accepted or refused", LIMIT, || {
         Some(client.call(&endpoints::TRASH_UNDELETE, &[id], &new))

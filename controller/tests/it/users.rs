@@ -320,3 +320,43 @@ fn routers_get_the_credentials_of_logins_only_while_those_work() {
     world.client.call(&endpoints::ROUTE_DELETE, &["blog", "http", id.as_str()], &()).unwrap();
     wait_until("no rows", LIMIT * 2, || (LOGINS.count(&world.store, &[]).unwrap() == 0).then_some(()));
 }
+
+#[test]
+fn role_login_and_protection_follow_an_app_through_a_rename_and_the_trash() {
+    let world = &people::world(&["blog"]);
+    let kim = join(world, "kim", Role::AppAdmin, &["blog"]).browser;
+    let terminal = log_in(world, &kim);
+    let route = json!({ "domain": "tools.example.com", "policy": { "login": true } });
+    send(&terminal, "POST /apps/blog/routes", &route).unwrap();
+    send(&terminal, "PUT /apps/blog/protection", &json!({ "protected": true })).unwrap();
+    let id = world.app_id("blog");
+    let is_whole = || {
+        assert_eq!(
+            [role_for(world, &terminal, "news"), role_for(world, &terminal, "blog")],
+            [Some(Role::AppAdmin), None]
+        );
+        let refusal = send(&terminal, "DELETE /apps/news", &Value::Null).unwrap_err();
+        assert_eq!(refusal.fault(), types::Fault::ConfirmationRequired);
+        let login = NewAppLogin { url: "https://tools.example.com/".into(), nonce_digest: "n".into() };
+        kim.call(&endpoints::APP_LOGIN_CREATE, &[], &login).unwrap();
+        assert!(LOGINS.get(&world.store, &["apps", id.as_str()]).unwrap().is_some(), "routers would admit nobody");
+    };
+
+    send(&world.client, "POST /apps/blog/rename", &json!({ "name": "news" })).unwrap();
+    world.app("blog");
+    is_whole();
+
+    send(&kim, "DELETE /apps/news", &Value::Null).unwrap();
+    wait_until("no rows", LIMIT * 2, || (LOGINS.count(&world.store, &[]).unwrap() == 0).then_some(()));
+    crate::trash::undelete(&terminal, id.as_str(), "", "").unwrap();
+    is_whole();
+}
+
+#[test]
+fn audit_log_has_a_refusal_that_depends_on_the_body() {
+    let world = &people::world(&["blog"]);
+    let terminal = log_in(world, &join(world, "kim", Role::AppAdmin, &["blog"]).browser);
+    let refusal = send(&terminal, "POST /apps/blog/routes", &json!({ "domain": "*" })).unwrap_err();
+    let entry = terminal.call_query(&endpoints::AUDIT, &[], &[("app", "blog")], &()).unwrap().remove(0);
+    assert_eq!((entry.user.as_deref(), entry.refused), (Some("kim"), Some(refusal.message)));
+}

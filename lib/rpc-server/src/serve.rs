@@ -156,6 +156,8 @@ pub struct Service<S> {
     /// The paths of the gRPC methods.
     rpcs: Vec<&'static str>,
     gate: Box<Gate<S>>,
+    /// Receives the errors of the endpoints' handlers.
+    on_error: fn(&S, &Call, &ApiError),
     /// Calls in progress, tracked only if there is an authorizer.
     open_calls: Option<OpenCalls>,
     is_replaceable: bool,
@@ -178,6 +180,7 @@ impl<S: Send + Sync + 'static> Service<S> {
             fallback: None,
             rpcs: Vec::new(),
             gate,
+            on_error: |_, _, _| {},
             open_calls: None,
             is_replaceable: false,
         }
@@ -210,6 +213,13 @@ impl<S: Send + Sync + 'static> Service<S> {
     ) -> Service<S> {
         self.gate = Box::new(gate);
         self.open_calls = Some(OpenCalls::default());
+        self
+    }
+
+    /// Pass each error of an endpoint's handler to `report`, before the caller gets it.
+    #[must_use]
+    pub fn on_error(mut self, report: fn(&S, &Call, &ApiError)) -> Service<S> {
+        self.on_error = report;
         self
     }
 
@@ -316,7 +326,8 @@ impl<S: Send + Sync + 'static> Service<S> {
                 _ => None,
             };
             let _registration = registration.transpose()?;
-            return (entry.respond)(&self.state, &call, exchange);
+            let outcome = (entry.respond)(&self.state, &call, exchange);
+            return outcome.inspect_err(|error| (self.on_error)(&self.state, &call, error));
         }
         if let Some(respond) = &self.fallback {
             return respond(&self.state, &Call::new(head, Vec::new(), exchange), exchange);

@@ -27,13 +27,10 @@ const OF_APP: [(&str, &str); 6] = [
 ];
 
 /// The endpoints of the cluster that do, or that lead to root on a host or to a person's session.
-const OF_CLUSTER: [(&str, &str); 6] = [
+const OF_CLUSTER: [(&str, &str); 3] = [
     ("BACKUPS_OFF", "turn scheduled backups off"),
     ("INVITATION_CREATE", "invite a host, whose root controls the cluster"),
     ("PROVIDER_DELETE", "remove the provider {}"),
-    ("RESTORE_BEGIN", "restore objects, including users, from a backup"),
-    ("RESTORE_OBJECT", "restore objects, including users, from a backup"),
-    ("RESTORE_END", "restore objects, including users, from a backup"),
 ];
 
 pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {

@@ -16,8 +16,8 @@ use crate::operations::restore as operation;
 use crate::records::change::{Change, now_text};
 use crate::records::cluster::restore;
 use crate::records::ids::new_id;
-use crate::records::inputs;
 use crate::records::state::Controller;
+use crate::records::{inputs, protection};
 
 /// The time after its last object at which a restore that is being staged lapses. It covers the upload of a large layer.
 const STAGING_QUIET_MS_MAX: u64 = 6 * 3_600_000;
@@ -67,6 +67,7 @@ pub(crate) fn end(controller: &Controller, call: &Call) -> Result<ClusterRestore
         under_way(controller, call)?;
         let staged = staged.unwrap_or(0);
         check_staged(&run, staged)?;
+        check_protection(controller, call)?;
         put_run(
             controller,
             row.as_ref(),
@@ -95,6 +96,12 @@ pub(super) fn check_caller(call: &Call) -> Result<(), ApiError> {
     Err(ApiError::new(Code::Forbidden, text).hint("restore on a host, or with a token that does not expire"))
 }
 
+/// A backup can bring a user with a passkey. A request that only follows a restore needs no confirmation, since that restore may
+/// itself have brought the protected app.
+fn check_protection(controller: &Controller, call: &Call) -> Result<(), ApiError> {
+    protection::check_cluster(controller, call.by(), "restore objects, including users, from a backup")
+}
+
 fn under_way(controller: &Controller, call: &Call) -> Result<ClusterRestore, ApiError> {
     check_caller(call)?;
     let restore = RESTORES.get(&controller.store, &[LATEST])?.map(|row| row.value);
@@ -119,7 +126,7 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
     }
     match call.number("stage")?.filter(|_| !call.flag("partial")) {
         Some(number) => stage(controller, call, number, object).map(|()| Restored::default()),
-        None => objects::restore(controller, call, object),
+        None => check_protection(controller, call).and_then(|()| objects::restore(controller, call, object)),
     }
 }
 
@@ -163,6 +170,7 @@ fn stage(controller: &Controller, call: &Call, number: u64, object: &BackupObjec
         return Ok(());
     }
     check_staged(&run, number)?;
+    check_protection(controller, call)?;
     inputs::put(controller, &run.input, number, object)?;
     run.staged = run.staged.max(number + 1);
     run.deadline_ms = Some(os::clock::wall().unix_millis() + STAGING_QUIET_MS_MAX);

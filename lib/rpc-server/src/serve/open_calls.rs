@@ -130,6 +130,8 @@ impl OpenCalls {
             let is_user = origin.ownership.user_id.is_some();
             let refusal = match gate(if is_user { Needs::Some(Role::AppRead) } else { needs }, &call) {
                 Ok(now) if now.origin.revocations == origin.revocations => continue,
+                // The removal of an OpenID rule counts for all users of the provider.
+                Ok(_) if gate(needs, &call).is_ok_and(|now| now.grant.includes(&call.by().grant)) => continue,
                 Ok(_) => ApiError::new(Code::Forbidden, "the user's roles have changed"),
                 Err(refusal) => refusal,
             };
