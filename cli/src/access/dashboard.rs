@@ -110,6 +110,7 @@ pub(crate) fn dashboard(context: &Context, args: Dashboard) -> Result<()> {
             controller.call(&endpoints::OIDC_RULE_SET, &[], &OidcRuleChange::Remove(users))?
         }
         Some(Verb::Oidc { verb: Some(OidcVerb::Set(flags)) }) => {
+            let old = controller.call(&endpoints::OIDC, &[], &())?.settings;
             let settings = OidcSettings {
                 ca: flags.ca.as_deref().map(input::text).transpose()?.unwrap_or_default(),
                 client_secret: Confidential(input::asked("the client secret")?),
@@ -118,18 +119,43 @@ pub(crate) fn dashboard(context: &Context, args: Dashboard) -> Result<()> {
                 groups_claim: flags.groups_claim.unwrap_or_default(),
                 scopes: flags.scopes,
                 rules: match flags.allow.is_empty() {
-                    true => {
-                        controller.call(&endpoints::OIDC, &[], &())?.settings.map(|old| old.rules).unwrap_or_default()
-                    }
+                    true => old.as_ref().map(|old| old.rules.clone()).unwrap_or_default(),
                     false => flags.allow,
                 },
                 trust_addresses: flags.trust_addresses,
                 lapse_days: flags.lapse_days,
             };
-            controller.call(&endpoints::OIDC_SET, &[], &settings)?
+            let status = controller.call(&endpoints::OIDC_SET, &[], &settings)?;
+            let dropped = old.map(|old| dropped_flags(&old, &settings)).unwrap_or_default();
+            if !dropped.is_empty() {
+                term::note(&format!(
+                    "the earlier settings had {}, and these do not; users may lose their roles unless you repeat that",
+                    dropped.join(", ")
+                ));
+            }
+            status
         }
     };
     show_oidc(context, &status)
+}
+
+/// The flags that the old settings had, and that the new ones lack.
+fn dropped_flags(old: &OidcSettings, new: &OidcSettings) -> Vec<&'static str> {
+    let given = |settings: &OidcSettings| {
+        [
+            ("--groups-claim", !settings.groups_claim.is_empty()),
+            ("--scopes", !settings.scopes.is_empty()),
+            ("--trust-addresses", settings.trust_addresses),
+            ("--lapse-days", settings.lapse_days.is_some()),
+            ("--ca", !settings.ca.is_empty()),
+        ]
+    };
+    given(old)
+        .into_iter()
+        .zip(given(new))
+        .filter(|((_, was), (_, is))| *was && !is)
+        .map(|((flag, _), _)| flag)
+        .collect()
 }
 
 fn link(context: &Context) -> Result<()> {

@@ -6,7 +6,7 @@ pub(crate) mod scopes;
 use api::controller::{User, UserRole};
 use api::dashboard::{OIDC, OidcRecord};
 use api::objects::LATEST;
-use api::users::{Binding, Identity, USER_KEYS, USERS, UserRecord};
+use api::users::{Binding, Identity, InvitationRecord, USER_KEYS, USERS, UserRecord};
 use os::clock::WallTime;
 use store_client::StoreClient;
 use types::access::Grant;
@@ -59,6 +59,19 @@ pub(crate) fn with_identity(store: &StoreClient, identity: &Identity) -> Result<
 pub(crate) fn get(store: &StoreClient, id: &UserId) -> Result<UserRecord, ApiError> {
     let user = USERS.get(store, &[id.as_str()])?.map(|row| row.value).filter(|user| user.removed_at.is_none());
     user.ok_or_else(|| ApiError::new(Code::Unauthorized, "the user was removed").hint("ask an admin for an invitation"))
+}
+
+/// A user's invitation, unless it has expired or its sender was removed.
+pub(crate) fn open_invitation<'a>(
+    store: &StoreClient,
+    user: &'a UserRecord,
+) -> Result<Option<&'a InvitationRecord>, ApiError> {
+    let Some(invitation) = &user.invitation else { return Ok(None) };
+    match invitation.inviter.as_ref().map(|id| get(store, id)) {
+        Some(Err(error)) if error.code == Code::Unauthorized => Ok(None),
+        Some(Err(error)) => Err(error),
+        _ => Ok((os::clock::wall().unix_millis() < invitation.expires_ms).then_some(invitation)),
+    }
 }
 
 /// The record of a new user.

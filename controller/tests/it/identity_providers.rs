@@ -11,12 +11,14 @@ use data_encoding::BASE64URL_NOPAD;
 use rpc::Client;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use testkit::wait_until;
+use types::access::Role;
 use types::{ApiError, Fault};
 
 use crate::people::{self, ORIGIN, log_in, send};
 use crate::permissions::outside;
 use crate::sessions::works;
-use crate::world::{World, refusal};
+use crate::world::{LIMIT, World, refusal};
 
 const ISSUER: &str = "https://id.example.org";
 const GOOGLE: &str = "https://accounts.google.com";
@@ -140,4 +142,79 @@ fn access_from_a_provider_follows_its_rules_and_lapses() {
 
     world.client.call(&endpoints::USER_DELETE, &["kim@example.org"], &()).unwrap();
     assert!(sign_in(world, &kim).is_err() && !works(&terminal), "the provider admits nobody who was removed");
+}
+
+fn allow(world: &World, users: &str, role: &str, apps: &[&str]) {
+    send(&world.client, "PUT /oidc/rules", &json!({ "add": { "users": users, "role": role, "apps": apps } })).unwrap();
+}
+
+#[test]
+fn user_without_a_verified_address_gets_a_readable_name_of_their_own() {
+    let world = &world(&[]);
+    set_up(world, ISSUER, false);
+    allow(world, "group:staff", "app-read", &[]);
+    let name = |subject: &str| {
+        let claims = json!({ "sub": subject, "preferred_username": "ann@example.org", "groups": ["staff"] });
+        sign_in(world, &json!({ "claims": claims })).unwrap().call(&endpoints::WHOAMI, &[], &()).unwrap().name
+    };
+    assert_eq!(name("AAAAAkzqFVr"), "user ann");
+    assert!(name("AAAAAIkzq2").starts_with("user ann-"));
+}
+
+#[test]
+fn invitation_that_has_ended_gives_nothing_through_the_provider() {
+    let world = &world(&[]);
+    set_up(world, ISSUER, false);
+    let admin = people::join(world, "admin", Role::ClusterAdmin, &[]).browser;
+    let invite = |by, name: &str| people::invite(by, &format!("{name}@example.org"), Role::ClusterAdmin, &[]).unwrap();
+    let enter = |name| sign_in(world, &json!({ "claims": claims(name, &json!({ "email_verified": true })) }));
+    invite(&admin, "friend");
+    invite(&world.client, "late");
+    world.client.call(&endpoints::USER_DELETE, &["admin"], &()).unwrap();
+    let mut late =
+        USERS.select(&world.store, |row| row.value.name.starts_with("late").then_some(row)).unwrap().remove(0);
+    late.value.invitation.as_mut().unwrap().expires_ms = 1;
+    USERS.put(&world.store, &[&late.id], &late.value, None).unwrap();
+
+    for name in ["friend", "late"] {
+        assert!(enter(name).unwrap_err().message.contains("has expired, or its sender was removed"));
+        invite(&world.client, name);
+        assert_eq!(enter(name).unwrap().call(&endpoints::WHOAMI, &[], &()).unwrap().grant.role, Role::ClusterAdmin);
+    }
+}
+
+#[test]
+fn removal_of_a_rule_ends_the_streams_of_its_users_alone() {
+    let world = &world(&["blog"]);
+    set_up(world, ISSUER, false);
+    allow(world, "ann@example.org", "cluster-admin", &[]);
+    // Bob's is the older one, and so is checked first.
+    let [mut bob, mut ann] = ["bob", "ann"].map(|name| {
+        let browser = sign_in(world, &json!({ "claims": claims(name, &json!({ "email_verified": true })) })).unwrap();
+        browser.lines(&endpoints::EVENT_LINES, &[], &[("stream", "lines")], &()).unwrap()
+    });
+    send(&world.client, "PUT /oidc/rules", &json!({ "remove": "ann@example.org" })).unwrap();
+    wait_until("the end of Ann's stream", LIMIT, || {
+        matches!(ann.next_within(std::time::Duration::from_millis(100)), Ok(rpc::client::Polled::End) | Err(_))
+            .then_some(())
+    });
+    let later = world.app("later").id;
+    assert!(bob.any(|event| event.unwrap().app.as_ref() == Some(&later)));
+}
+
+#[test]
+fn rule_stays_with_its_app_through_a_rename_and_a_new_secret() {
+    let world = &world(&["blog"]);
+    set_up(world, ISSUER, false);
+    allow(world, "kim@example.org", "app-admin", &["blog"]);
+    send(&world.client, "POST /apps/blog/rename", &json!({ "name": "news" })).unwrap();
+    let other = world.app("blog");
+    let mut settings = world.client.call(&endpoints::OIDC, &[], &()).unwrap().settings.unwrap();
+    settings.client_secret = Confidential("new".into());
+    world.client.call(&endpoints::OIDC_SET, &[], &settings).unwrap();
+
+    let kim = sign_in(world, &json!({ "claims": claims("kim", &json!({ "email_verified": true })) })).unwrap();
+    let grant = kim.call(&endpoints::WHOAMI, &[], &()).unwrap().grant;
+    let own = world.client.call(&endpoints::APP, &["news"], &()).unwrap();
+    assert_eq!([grant.role_for(&own), grant.role_for(&other)], [Some(Role::AppAdmin), Some(Role::AppDeploy)]);
 }

@@ -36,6 +36,7 @@ use super::sessions::Applicant;
 use crate::limits::{LAPSE_DAYS_MAX, OIDC_REQUESTS_MAX, OIDC_RULES_MAX};
 use crate::records::change::{Change, json};
 use crate::records::dashboard::{self, secure_host};
+use crate::records::lookup::find_app_by_id;
 use crate::records::protection;
 use crate::records::state::Controller;
 use crate::records::users::{self, rules, scopes};
@@ -252,9 +253,26 @@ pub(crate) fn finish(controller: &Controller, call: &Call, request: &OidcSignIn)
 pub(crate) fn status(controller: &Controller) -> Result<OidcStatus, ApiError> {
     let address = dashboard::address(controller).ok();
     Ok(OidcStatus {
-        settings: users::oidc(&controller.store)?.map(|record| without_secret(&record)),
+        settings: with_present_names(controller)?.map(|record| without_secret(&record)),
         redirect_uri: address.map(|address| address.origin + OIDC_PATH),
     })
+}
+
+/// The settings, whose rules name their apps as those are named now. Clients send the rules back, and another app may have an
+/// earlier name.
+fn with_present_names(controller: &Controller) -> Result<Option<OidcRecord>, ApiError> {
+    let Some(mut record) = users::oidc(&controller.store)? else { return Ok(None) };
+    for (rule, grant) in record.settings.rules.iter_mut().zip(&record.grants) {
+        let mut names = Vec::new();
+        for id in &grant.apps {
+            names.extend(find_app_by_id(&controller.store, id)?.map(|row| row.value.name.to_string()));
+        }
+        if !names.iter().all(|name| rule.apps.contains(name)) {
+            rule.apps.retain(|name| Scope::of_project(name).is_some());
+            rule.apps.extend(names);
+        }
+    }
+    Ok(Some(record))
 }
 
 fn without_secret(record: &OidcRecord) -> OidcSettings {
@@ -323,7 +341,7 @@ pub(crate) fn set_rule(controller: &Controller, call: &Call, change: &OidcRuleCh
             ApiError::new(Code::NotFound, "OpenID Connect is off")
                 .hint("`slipway dashboard oidc` shows how to set it up")
         };
-        let mut record = users::oidc(&controller.store)?.ok_or_else(off)?;
+        let mut record = with_present_names(controller)?.ok_or_else(off)?;
         let mut all = Vec::from_iter(record.settings.rules.drain(..).zip(record.grants.drain(..)));
         let count = all.len();
         all.retain(|(rule, _)| match change {

@@ -106,14 +106,9 @@ fn invited(store: &StoreClient, code: &str) -> Result<UserRecord, ApiError> {
             .hint("sign in with your passkey, or ask an admin for another: `slipway user invite NAME`")
     };
     let (id, secret) = code.split_once('_').ok_or_else(spent)?;
-    let get = |id: &UserId| {
-        users::get(store, id).map_err(|error| if error.code == Code::Unauthorized { spent() } else { error })
-    };
-    let user = get(&id.parse().map_err(|_| spent())?)?;
-    let is_open = |own: &&api::users::InvitationRecord| {
-        own.proof == digest(secret) && os::clock::wall().unix_millis() < own.expires_ms
-    };
-    user.invitation.as_ref().filter(is_open).ok_or_else(spent)?.inviter.as_ref().map(get).transpose()?;
+    let user = users::get(store, &id.parse().map_err(|_| spent())?)
+        .map_err(|error| if error.code == Code::Unauthorized { spent() } else { error })?;
+    users::open_invitation(store, &user)?.filter(|own| own.proof == digest(secret)).ok_or_else(spent)?;
     Ok(user)
 }
 

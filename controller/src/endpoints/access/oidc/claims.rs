@@ -70,9 +70,11 @@ impl Claims {
             .filter(|_| self.0.get("email_verified").is_some_and(|value| value == true || value == "true"))
     }
 
-    /// The name of a user without an address. One that looks like an address could pass for another user.
+    /// The name of a user without a verified address. It has no domain, with which it could pass for another user.
     pub(super) fn name(&self) -> &str {
-        self.text("preferred_username").filter(|name| !name.is_empty() && !name.contains('@')).unwrap_or(self.subject())
+        let mut names =
+            ["preferred_username", "email"].into_iter().filter_map(|claim| self.text(claim)?.split('@').next());
+        names.find(|name| !name.is_empty()).unwrap_or(self.subject())
     }
 
     /// Whether the ID token lacks claims that the rules need.

@@ -38,6 +38,10 @@ pub(super) fn enrol(
             let text = format!("user {} has another account at this provider", old.name);
             return refuse(text, "if the address has a new holder, an admin can remove that user and invite it again");
         }
+        Some(old) if old.signed_in_at.is_none() && users::open_invitation(store, old)?.is_none() => {
+            let text = format!("the invitation of user {} has expired, or its sender was removed", old.name);
+            return refuse(text, "an admin can renew it with `slipway user invite NAME`");
+        }
         // A known user is recorded also without a role, so that their tokens lose what the provider has taken away.
         Some(old) => old.clone(),
         None if roles.is_empty() => {
