@@ -101,14 +101,21 @@ impl Runner<'_> {
         if !path.starts_with(&root) || !path.is_dir() {
             bail!(invalid(format!("{directory} is not a directory within {}", root.display())));
         }
+        // Some clients start their servers in the home directory, or in the root.
+        if std::env::home_dir().and_then(|home| home.canonicalize().ok()).is_some_and(|home| home.starts_with(&path)) {
+            bail!(invalid(format!(
+                "{} has the home directory, with its keys; name the app's directory",
+                path.display()
+            )));
+        }
         let command = ["deploy".to_owned(), path.to_string_lossy().into_owned(), format!("--preview={branch}")];
         let output = self.command(&command, DEPLOY_TIMEOUT)?;
         let controller = self.context.controller()?;
         let previews = controller.call(&endpoints::PREVIEWS, &[&self.context.app_name()?], &())?.previews;
         let own = previews.iter().find(|one| one.preview.pull_request.is_none() && one.preview.branch == branch);
         let Some(own) = own else { return Ok(output) };
-        let text = format!("{}\nThe preview is the app {}.", output.text.trim_end(), own.name);
-        Ok(Output { text: mask(&text, &values(&self.context.with_app(own.name.as_str()))?), ..output })
+        let said = mask(output.text.trim_end(), &values(&self.context.with_app(own.name.as_str()))?);
+        Ok(Output { text: format!("{said}\nThe preview is the app {}.", own.name), ..output })
     }
 
     /// The output of a command without the values of an app's variables, from before and after it.

@@ -11,8 +11,8 @@ from mcp.client.stdio import stdio_client
 SECRETS = ["planted-in-production", "planted-in-the-preview"]
 
 
-def connect(mode):
-    server = StdioServerParameters(command=os.environ["CLIENT"], args=["mcp"], env=dict(os.environ))
+def connect(mode, cwd=None):
+    server = StdioServerParameters(command=os.environ["CLIENT"], args=["mcp"], env=dict(os.environ), cwd=cwd)
     return Client(stdio_client(server), mode=mode)
 
 
@@ -69,6 +69,8 @@ async def main():
         assert "not a preview" in await call(client, "run", fails=True, app="site", command="env")
         assert "not a directory within" in await call(client, "deploy_preview", fails=True, branch="x", directory="..")
         await call(client, "end_preview", preview="fix")
+    async with connect("auto", cwd=Path.home()) as client:
+        assert "has the home directory" in await call(client, "deploy_preview", fails=True, app="site", branch="x")
 
 
 asyncio.run(main())

@@ -21,7 +21,7 @@ const { Client } = require("@modelcontextprotocol/sdk/client/index.js");
 const { StdioClientTransport } = require("@modelcontextprotocol/sdk/client/stdio.js");
 const client = new Client({ name: "test", version: "1" });
 client.connect(new StdioClientTransport({ command: process.env.CLIENT, args: ["mcp"], env: process.env })).then(async () => {
-  console.log((await client.listTools()).tools.length, "tools", (await client.callTool({ name: "apps" })).content[0].text);
+  console.log((await client.listTools()).tools.length, "tools", (await client.callTool(JSON.parse(process.argv[1]))).content[0].text);
   await client.close();
 });"#;
 
@@ -39,18 +39,19 @@ fn cluster_lets_an_agent_fix_a_preview_and_nothing_in_production() {
     app.deploy(&[]);
     slipway("env set KEY=planted-in-production");
     slipway("previews on --login");
-    let mut login = cluster.login(&["agent", "--role", "app-preview", "--for", "site"]);
+    let login = cluster.login(&["agent", "--role", "app-preview", "--for", "site"]);
     // A token passes a login without TLS only on its own machine.
-    login[0].1 = format!("127.0.0.1:{}", api::paths::PORT);
-    let as_agent = |program: &std::path::Path, args: &[&str]| {
+    let own_machine = format!("127.0.0.1:{}", api::paths::PORT);
+    let as_agent = |address: &str, program: &std::path::Path, args: &[&str]| {
         let mut command = cluster.command(program);
         command.args(args).current_dir(&app.dir).envs(login.clone()).env("CLIENT", shell::client_binary());
+        command.env(login[0].0, address);
         shell::run(command.env("NODE_PATH", testkit::cached("node/node_modules")))
     };
 
     let script = shell::root().join("testbed/tests/it/agent.py");
-    testbed::say(&as_agent(&python, &[script.to_str().unwrap()]).ok());
-    let listed = as_agent("node".as_ref(), &["-e", NODE_CLIENT]).ok();
+    testbed::say(&as_agent(&own_machine, &python, &[script.to_str().unwrap()]).ok());
+    let listed = as_agent(&own_machine, "node".as_ref(), &["-e", NODE_CLIENT, r#"{"name": "apps"}"#]).ok();
     assert!(listed.starts_with("16 tools token agent"), "{listed}");
 
     // The same role over git.
@@ -60,7 +61,12 @@ fn cluster_lets_an_agent_fix_a_preview_and_nothing_in_production() {
         let _ = app.git(&["push", &url, refspec]).failed();
     }
     let _ = app.git(&["push", &url, "HEAD:refs/heads/pushed"]).ok();
-    assert_eq!(get(&cluster, list(&cluster, "site")[0].name.as_str(), "/").status, 401);
+    let preview = list(&cluster, "site").remove(0).name;
+    assert_eq!(get(&cluster, preview.as_str(), "/").status, 401);
+    let call = serde_json::json!({ "name": "get_page", "arguments": { "app": preview } }).to_string();
+    let over_network = cluster.address(api::paths::PORT).to_string();
+    let refusal = as_agent(&over_network, "node".as_ref(), &["-e", NODE_CLIENT, &call]).ok();
+    assert!(refusal.contains("the token would cross the network in clear text"), "{refusal}");
     assert_eq!(get(&cluster, "site", "/").body, "production");
     assert_ne!(app.clone_back(), app.git(&["rev-parse", "HEAD"]).ok());
     app.deploy(&[]);
