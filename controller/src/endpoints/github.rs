@@ -105,13 +105,15 @@ pub(super) fn complete(
 ) -> Result<ConnectionChange, ApiError> {
     let is_asked = change.github_app == Some(true);
     let app = controller.app(call.param(0))?.value;
-    let old =
-        CONNECTIONS.get(&controller.store, &[app.id.as_str()])?.map(|row| row.value.settings.url).unwrap_or_default();
+    let old = CONNECTIONS.get(&controller.store, &[app.id.as_str()])?.map(|row| row.value);
+    let has_token = old.as_ref().is_some_and(|old| old.token.is_some());
+    let old = old.map(|old| old.settings.url).unwrap_or_default();
     let url = change.url.as_ref().map_or(old.as_str(), |url| url.0.trim());
     let is_open = change.token.is_none() && change.api_url.is_none() && change.ca.is_none();
     let is_default = is_open
         && change.github_app.is_none()
-        && url != old
+        // The App may have been installed since the first attempt.
+        && (url != old || (change.url.is_some() && !has_token))
         && change.forge.is_none_or(|forge| forge == ForgeKind::Github);
     let record = match is_asked {
         true if !is_open => return Err(ApiError::invalid("github_app", "brings its own token, API and CA")),

@@ -74,6 +74,7 @@ fn cluster_deploys_through_a_github_app_without_a_token_key_or_webhook() {
         assert!(as_limited(args).failed().contains("app-admin for all apps"));
     }
     assert!(as_limited(&["repo", "connect", &url("app")]).failed().contains("the first poll failed"));
+    let _ = cluster.slipway(&["repo", "connect", &url("app"), "--app", "mine"]).ok();
     let missing = cluster.slipway(&["repo", "connect", &url("private"), "--github-app", "--app", "mine"]).failed();
     assert!(
         missing.contains("is not installed on team/private") && missing.contains("/installations/new"),
