@@ -328,6 +328,14 @@ document.addEventListener("keydown", (event) => {
   }
 });
 
+// Names the user of an invitation, or shows why it no longer works, before anybody creates a passkey.
+async function checkInvitation(form) {
+  const result = form.nextElementSibling;
+  const outcome = await send(form, result, form.querySelector("[data-passkey]").dataset.passkey).catch(() => ({}));
+  if (outcome.data) form.prepend(element("p", "", `This invitation is for ${outcome.data.options.user.name}.`));
+  else if (outcome.error) result.replaceChildren(parse(outcome.error));
+}
+
 // Start
 
 const code = document.querySelector("[data-fragment]");
@@ -335,6 +343,7 @@ if (code) {
   code.value = location.hash.slice(1);
   history.replaceState(null, "", location.pathname + location.search);
   addEventListener("hashchange", () => location.reload());
+  if (code.form.elements.joins && code.value) checkInvitation(code.form);
 }
 for (const output of document.querySelectorAll("[data-follow]")) output.scrollTop = output.scrollHeight;
 toast(sessionStorage.getItem("toast") ?? "");

@@ -29,7 +29,8 @@ pub(crate) const PATH: &str = "/apps/:app/jobs/:job/terminal";
 /// The constant of the handshake (RFC 6455 4.2.2).
 const HANDSHAKE_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-const SHELL: &str = "command -v bash >/dev/null && exec bash; exec sh";
+/// Without a locale, bash takes the bytes of a letter such as é for keys with Alt.
+const SHELL: &str = "export LANG=\"${LANG:-C.UTF-8}\"; command -v bash >/dev/null && exec bash; exec sh";
 
 /// The shortest time between two updates of the screen.
 const FRAME_INTERVAL: Duration = Duration::from_millis(25);
@@ -175,7 +176,10 @@ impl Shell {
     fn take_output(&mut self) -> Result<Option<String>, ApiError> {
         while let Some(frame) = take_frame(&mut self.received).map_err(lost)? {
             match frame {
-                Frame::Bytes(_, bytes) => self.screen.write(&bytes),
+                Frame::Bytes(_, bytes) => {
+                    let replies = self.screen.write(&bytes);
+                    self.type_in(replies.as_bytes()).map_err(lost)?;
+                }
                 Frame::Exit(status) => return Ok(Some(format!("the shell ended with status {status}"))),
                 Frame::Error(reason) => return Ok(Some(reason)),
                 _ => {}
@@ -198,7 +202,11 @@ impl Shell {
                 return write_frame(&mut self.job, &Frame::Resize { rows, columns });
             }
         };
+        self.type_in(&bytes)
+    }
+
+    fn type_in(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         // No bytes would mean the end of the input.
-        if bytes.is_empty() { Ok(()) } else { write_bytes(&mut self.job, Stream::Stdin, &bytes) }
+        if bytes.is_empty() { Ok(()) } else { write_bytes(&mut self.job, Stream::Stdin, bytes) }
     }
 }

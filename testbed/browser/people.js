@@ -52,10 +52,13 @@ const press = (page, name) => page.getByRole("button", { name, exact: true }).la
 async function join(page, env, invitation) {
   const said = await login(env, [invitation, "--add-key"], async (url) => {
     await page.goto(url);
+    await page.getByText(`This invitation is for ${KIM}.`).waitFor();
     await inspect(page, "/sign-in/invitation");
     await press(page, "Create a passkey");
     await page.waitForURL("/account");
   });
+  await page.goto(invitation);
+  await page.getByText("the invitation was already used").waitFor();
   const push = () => execFileSync("sh", ["-c", said.match(/^next: (git push .*)$/m)[1]], { env, cwd: process.env.SITE_DIR, stdio: "pipe" });
   push();
   assert.match(json("releases --app site")[0].created_by, /kim@example\.test/);
@@ -143,8 +146,8 @@ async function openTerminal(page) {
   await page.locator("#screen").getByText("sleep 600").first().waitFor();
   await until("the command", () => slipway(["exec", "--app", "site", "web", "--", "sh", "-c", "cat /proc/[0-9]*/comm"]).includes("sleep"));
   await page.keyboard.press("Control+c");
-  await page.keyboard.type('clear; echo "$NOTE"; echo sum $((6 * 7))\n');
-  await page.locator("#screen").getByText("sum 42").waitFor();
+  await page.keyboard.type('clear; echo "$NOTE"; echo café $((6 * 7))\n');
+  await page.locator("#screen").getByText("café 42").waitFor();
   assert((await page.innerText("#screen")).includes(MARKUP));
   await inspect(page, "/terminal");
   await page.keyboard.press("Shift+Tab");
@@ -173,9 +176,12 @@ async function secondProvider(browser) {
   const server = provider.listen(3998, "localhost");
   // The provider runs in this process, which must not block while the controller asks it.
   const inBackground = async (line, input) => {
-    const child = spawn(process.env.SLIPWAY_BIN, line.split(" "), { stdio: ["pipe", "ignore", "inherit"] });
+    const child = spawn(process.env.SLIPWAY_BIN, line.split(" "), { stdio: ["pipe", "ignore", "pipe"] });
+    let said = "";
+    child.stderr.on("data", (text) => (said += text));
     child.stdin.end(input);
-    assert.equal((await once(child, "close"))[0], 0, line);
+    assert.equal((await once(child, "close"))[0], 0, `${line}: ${said}`);
+    return said;
   };
   async function enter(name) {
     const page = await newPage(browser, { baseURL: DASHBOARD });
@@ -189,7 +195,7 @@ async function secondProvider(browser) {
     return page;
   }
   try {
-    await inBackground("dashboard oidc set http://localhost:3998 --client-id slipway --allow *@corp.test=app-read:site", "only/for+tests");
+    await inBackground("dashboard oidc set http://localhost:3998 --client-id slipway --lapse-days 3 --allow *@corp.test=app-read:site", "only/for+tests");
     const page = await enter("operator");
     assert.equal((await page.goto("/apps/sibling")).status(), 404);
     await inBackground("dashboard oidc allow group:operators=app-admin");
@@ -197,6 +203,7 @@ async function secondProvider(browser) {
     await page.goto(SITE);
     assert.match(await page.innerText("body"), /^user operator@corp\.test role app-admin/);
     await (await enter("unverified")).getByText("verified").first().waitFor();
+    assert.match(await inBackground("dashboard oidc set http://localhost:3998 --client-id slipway", "another"), /earlier settings had --lapse-days,/);
   } finally {
     server.close();
     server.closeAllConnections();

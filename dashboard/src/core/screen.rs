@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use vt100::{Cell, Color, Parser};
+use vt100::{Callbacks, Cell, Color, Parser};
 
 use crate::limits::{TERMINAL_COLUMNS_MAX, TERMINAL_HISTORY_LINES, TERMINAL_ROWS_MAX};
 
@@ -32,8 +32,32 @@ struct Style {
     is_underlined: bool,
 }
 
+/// The replies to a program's queries. A line editor such as Ruby's waits for them.
+#[derive(Default)]
+struct Replies(String);
+
+impl Callbacks for Replies {
+    fn unhandled_csi(
+        &mut self,
+        screen: &mut vt100::Screen,
+        prefix: Option<u8>,
+        _: Option<u8>,
+        params: &[&[u16]],
+        name: char,
+    ) {
+        let (row, column) = screen.cursor_position();
+        match (prefix, params, name) {
+            (None, [[6]], 'n') => self.0 += &format!("\x1b[{};{}R", row + 1, screen.size().1.get().min(column + 1)),
+            (None, [[5]], 'n') => self.0 += "\x1b[0n",
+            // The device is a VT100.
+            (None, [] | [[0]], 'c') => self.0 += "\x1b[?1;2c",
+            _ => {}
+        }
+    }
+}
+
 pub(crate) struct Screen {
-    parser: Parser,
+    parser: Parser<Replies>,
     /// The rows that the browser has.
     sent: Vec<Vec<Run>>,
 }
@@ -65,7 +89,10 @@ fn bounded(rows: u16, columns: u16) -> [NonZeroU16; 2] {
 impl Screen {
     pub(crate) fn new(rows: u16, columns: u16) -> Screen {
         let [rows, columns] = bounded(rows, columns);
-        Screen { parser: Parser::new(rows, columns, TERMINAL_HISTORY_LINES), sent: Vec::new() }
+        Screen {
+            parser: Parser::new_with_callbacks(rows, columns, TERMINAL_HISTORY_LINES, Replies::default()),
+            sent: Vec::new(),
+        }
     }
 
     /// Rows and columns.
@@ -79,8 +106,10 @@ impl Screen {
         self.parser.set_size(rows, columns);
     }
 
-    pub(crate) fn write(&mut self, output: &[u8]) {
+    /// Shows a program's output, and returns the replies for its input.
+    pub(crate) fn write(&mut self, output: &[u8]) -> String {
         self.parser.process(output);
+        std::mem::take(&mut self.parser.callbacks_mut().0)
     }
 
     /// Moves the view towards earlier lines, or back with a negative number.
@@ -168,6 +197,13 @@ mod tests {
         assert_eq!(screen.paste("a\x1b[201~"), b"\x1b[200~a[201~\x1b[201~");
     }
 
+    #[test]
+    fn program_gets_replies_to_its_queries() {
+        let mut screen = Screen::new(3, 20);
+        assert_eq!(screen.write(b"\r\nab\x1b[6n\x1b[c"), "\x1b[2;3R\x1b[?1;2c");
+        assert_eq!(screen.write(b"text"), "");
+    }
+
     /// A panic would end the dashboard for everybody.
     #[test]
     fn fuzz_no_output_breaks_a_screen() {
@@ -188,6 +224,7 @@ mod tests {
             "\x1b[?1049l",
             "\x1b[?6h",
             "\x1b[?47h",
+            "\x1b[6n",
         ];
         for seed in 0..300 {
             let mut rng = stdx::Rng::new(seed);
@@ -198,10 +235,10 @@ mod tests {
                     0 => screen.resize(a.min(14), b.min(14)),
                     1 => screen.scroll(isize::try_from(a).unwrap() - 3),
                     2 => drop(screen.changes()),
-                    3..10 => screen.write(
+                    3..10 => drop(screen.write(
                         format!("\x1b[{a};{b}{}", char::from(b"@ABCDEFGHJKLMPSTXdmr"[rng.index(20)])).as_bytes(),
-                    ),
-                    _ => screen.write(texts[rng.index(texts.len())].repeat(1 + rng.index(6)).as_bytes()),
+                    )),
+                    _ => drop(screen.write(texts[rng.index(texts.len())].repeat(1 + rng.index(6)).as_bytes())),
                 }
             }
             assert_eq!(screen.changes()["count"], screen.size().0, "seed {seed}");
