@@ -65,7 +65,7 @@ fn start(host: &Cluster, login: &[(&str, String)], line: &str, mark: &str) -> Ch
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
 fn cluster_ends_every_open_connection_of_a_removed_user_on_every_host() {
-    let hosts = Hosts::start(3);
+    let mut hosts = Hosts::start(3);
     let first = &hosts.hosts[0];
     testbed::scenario::pg::prepare(&hosts.hosts);
     let site = app(first, "site");
@@ -123,4 +123,28 @@ fn cluster_ends_every_open_connection_of_a_removed_user_on_every_host() {
         os::clock::now().since(began)
     ));
     assert!(hosts.hosts.iter().all(|host| open_socket(host).is_none()));
+    drop(site);
+    removes_a_user_after_the_loss_of_a_host(&mut hosts);
+}
+
+fn removes_a_user_after_the_loss_of_a_host(hosts: &mut Hosts) {
+    let slipway = |host: &Cluster, line: &str| host.slipway(&Vec::from_iter(line.split(' ')));
+    let token = hosts.hosts[0].login(&["lee", "--role", "app-read", "--for", "site"])[2].1.clone();
+    for line in ["user invite lee --role app-read --for site", "user assign lee --token lee"] {
+        let _ = slipway(&hosts.hosts[0], line).ok();
+    }
+    let status = |host: &Cluster| {
+        let (header, url) =
+            (format!("X-Slipway-Token: {token}"), format!("http://site.slipway.localhost:{HTTP_PORT}/"));
+        host.inside(
+            "curl",
+            &["-so", "/dev/null", "--noproxy", "*", "-m", "5", "-w", "%{http_code}", "-H", &header, &url],
+        )
+        .stdout
+    };
+    hosts.unplug(0);
+    let left = &hosts.hosts[1..];
+    wait_until("the login on the other hosts", LIMIT, || left.iter().all(|host| status(host) == "200").then_some(()));
+    let _ = slipway(&left[0], "user remove lee --yes").ok();
+    wait_until("its end", LIMIT, || left.iter().all(|host| status(host) == "401").then_some(()));
 }
