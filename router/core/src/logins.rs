@@ -57,11 +57,12 @@ pub(crate) enum Secret<'a> {
     Cookie(&'a str, &'a str),
 }
 
-/// A cookie that has passed its check. A signature takes longer to verify than a request to forward.
+/// A secret that has passed its check. A signature takes longer to verify than a request to forward.
 #[derive(Debug)]
 struct Verified {
-    cookie: String,
-    host: String,
+    text: String,
+    /// The host name of a cookie. A token has none.
+    host: Option<String>,
     credential: Arc<LoginCredential>,
 }
 
@@ -84,9 +85,9 @@ pub(crate) fn digest(text: &str) -> String {
     BASE64URL_NOPAD.encode(&Sha256::digest(text))
 }
 
-/// The last bytes of a cookie are those of its nonce, and as random as a hash.
-fn hash(cookie: &str) -> u64 {
-    stdx::hash(cookie.bytes().rev().take(16))
+/// The last bytes of a token or a cookie are random.
+fn hash(secret: &str) -> u64 {
+    stdx::hash(secret.bytes().rev().take(16))
 }
 
 /// A comparison whose time does not depend on the place of a difference.
@@ -115,11 +116,25 @@ impl Verifier {
 
     /// The credential that a secret proves, unless it has expired.
     pub(crate) fn verify(&mut self, secret: Secret<'_>, now_ms: u64) -> Option<Arc<LoginCredential>> {
-        let credential = match secret {
-            Secret::Token(token) => self.verify_token(token),
-            Secret::Cookie(cookie, host) => self.verify_cookie(cookie, host),
+        self.look_up(secret).filter(|credential| credential.expires_ms.is_none_or(|end| now_ms < end))
+    }
+
+    fn look_up(&mut self, secret: Secret<'_>) -> Option<Arc<LoginCredential>> {
+        let (text, host) = match secret {
+            Secret::Token(token) => (token, None),
+            Secret::Cookie(cookie, host) => (cookie, Some(host)),
         };
-        credential.filter(|credential| credential.expires_ms.is_none_or(|end| now_ms < end))
+        let is_known = |known: &Verified| is_same(&known.text, text) && known.host.as_deref() == host;
+        if let Some(known) = self.verified.find(hash(text), is_known) {
+            return Some(Arc::clone(&known.credential));
+        }
+        let credential = host.map_or_else(|| self.verify_token(text), |host| self.verify_cookie(text, host))?;
+        if self.verified.len() >= VERIFIED_MAX {
+            self.verified.clear();
+        }
+        let known = Verified { text: text.into(), host: host.map(String::from), credential: Arc::clone(&credential) };
+        self.verified.insert_unique(hash(text), known, |known| hash(&known.text));
+        Some(credential)
     }
 
     fn verify_token(&self, token: &str) -> Option<Arc<LoginCredential>> {
@@ -131,23 +146,13 @@ impl Verifier {
         (given == expected.as_bytes()).then(|| Arc::clone(credential))
     }
 
-    fn verify_cookie(&mut self, cookie: &str, host: &str) -> Option<Arc<LoginCredential>> {
-        if let Some(known) =
-            self.verified.find(hash(cookie), |known| is_same(&known.cookie, cookie) && known.host == host)
-        {
-            return Some(Arc::clone(&known.credential));
-        }
+    fn verify_cookie(&self, cookie: &str, host: &str) -> Option<Arc<LoginCredential>> {
         let (id, rest) = cookie.split_once('.')?;
         let (signature, nonce) = rest.split_once('.')?;
         let credential = Arc::clone(self.credential(id)?);
         let LoginProof::PublicKey(key) = &credential.proof else { return None };
         let [key, signature] = [key.as_str(), signature].map(|text| BASE64URL_NOPAD.decode(text.as_bytes()).ok());
         UnparsedPublicKey::new(&ED25519, key?).verify(&signed_text(host, id, &digest(nonce)), &signature?).ok()?;
-        if self.verified.len() >= VERIFIED_MAX {
-            self.verified.clear();
-        }
-        let known = Verified { cookie: cookie.into(), host: host.into(), credential: Arc::clone(&credential) };
-        self.verified.insert_unique(hash(cookie), known, |known| hash(&known.cookie));
         Some(credential)
     }
 

@@ -213,6 +213,27 @@ fn token_passes_and_reaches_no_app() {
     assert!(status(&open) == "200" && !open.to_lowercase().contains("slipway-"), "{open}");
 }
 
+/// One connection, so that the worker that remembers the token gets every request.
+#[test]
+fn remembered_token_is_no_cookie_and_ends_with_its_row() {
+    let router = Guarded::start();
+    let mut client = Client::new(router.engine.addrs()[0]);
+    let mut ask = |login: &str| status(&client.say(&format!("GET /head HTTP/1.1|Host: {HOST}|{login}||"))).to_owned();
+    let token = format!("X-Slipway-Token: {TOKEN}");
+    let session = cookie("kim", HOST);
+    let (name, value) = session.split_once('=').unwrap();
+    for _ in 0..2 {
+        assert_eq!([ask(&token), ask(&format!("Cookie: {session}"))], ["200", "200"]);
+    }
+    for other in [format!("Cookie: {name}={TOKEN}"), format!("X-Slipway-Token: {value}"), format!("{token}x")] {
+        assert_eq!(ask(&other), "401", "{other}");
+    }
+    let mut rows = rows();
+    rows.retain(|row| !matches!(row, LoginRow::Credential(one) if one.id == "t1"));
+    router.publish(rows);
+    testkit::wait_until("the token's end", Duration::from_secs(20), || (ask(&token) == "401").then_some(()));
+}
+
 /// A path is exempt only if it is below `/open` however a server decodes it.
 #[test]
 fn fuzz_no_odd_path_is_exempt() {
