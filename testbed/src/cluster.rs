@@ -232,10 +232,8 @@ impl Cluster {
 
     /// The number, on this machine, of the first process in the cluster's pid namespace. None once all its processes have ended.
     fn first_pid(&self) -> Option<i32> {
-        let unshare = self.first.as_ref()?.id();
         // `nsenter` becomes `unshare`, whose only child is the first process.
-        let children = std::fs::read_to_string(format!("/proc/{unshare}/task/{unshare}/children")).ok()?;
-        children.split_whitespace().next()?.parse().ok()
+        only_child(self.first.as_ref()?.id())
     }
 
     /// A command that runs inside, with the cluster's home and configuration.
@@ -342,6 +340,11 @@ impl Cluster {
         if let Some(mut old) = self.daemon.replace(command.spawn().unwrap()) {
             let _ = old.wait();
         }
+        // Until then, `host start` would start a daemon of its own, without these variables and this log.
+        let daemon = self.daemon.as_mut().unwrap();
+        testkit::wait_until("the daemon's lock or its end", Duration::from_mins(2), || {
+            (child_has_lock(daemon.id()) || daemon.try_wait().unwrap().is_some()).then_some(())
+        });
     }
 
     /// What started the daemon stands still when the daemon does, and does not go on by itself.
@@ -665,4 +668,16 @@ pub(crate) fn janitor(net: &Net, dir: &Path, instance: &str) -> Child {
         dir = dir.display(),
     );
     Command::new("setsid").args(["bash", "-c", &script]).stdin(Stdio::piped()).spawn().unwrap()
+}
+
+fn only_child(parent: u32) -> Option<i32> {
+    let children = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).ok()?;
+    children.split_whitespace().next()?.parse().ok()
+}
+
+/// Whether the program that an `nsenter` runs has locked a file.
+fn child_has_lock(nsenter: u32) -> bool {
+    let descriptors = only_child(nsenter).and_then(|pid| std::fs::read_dir(format!("/proc/{pid}/fdinfo")).ok());
+    let mut infos = descriptors.into_iter().flatten().flatten();
+    infos.any(|info| std::fs::read_to_string(info.path()).is_ok_and(|text| text.contains("\nlock:")))
 }
