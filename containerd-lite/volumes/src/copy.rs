@@ -2,7 +2,7 @@
 //! of layers, which are copied over one another.
 //!
 //! The tree is untrusted: names are resolved in open directories, and symlinks are copied, not followed. Holes, hard links, FIFOs
-//! and [`Attributes`] are preserved, and blocks are shared where the file system supports it (through `io::copy`). Sockets and
+//! and `Attributes` are preserved, and blocks are shared where the file system supports it (through `io::copy`). Sockets and
 //! devices are skipped.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -195,7 +195,7 @@ pub struct ComposeService {
 }
 
 impl ComposeService {
-    /// The texts in which a [`reference`] is replaced. The first are encrypted in a release, and the others are not.
+    /// The texts in which a [`reference()`] is replaced. The first are encrypted in a release, and the others are not.
     pub fn texts(&mut self) -> [Vec<&mut String>; 2] {
         let mut sealed = Vec::from_iter(self.environment.values_mut().chain(self.secrets.values_mut()));
         sealed.extend(

@@ -1,6 +1,6 @@
 //! Slipway beside Nomad and Docker Swarm, as whole systems on three hosts.
 //!
-//! Each [`system::System`] gets the same image and the same orders. One [`observer::Observer`] times them all, and [`round`] has the
+//! Each `system::System` gets the same image and the same orders. One `observer::Observer` times them all, and `round` has the
 //! steps. docs/benchmarks.md describes the method.
 
 mod balancer;
