@@ -37,6 +37,13 @@ pub(crate) const COMMAND_TYPE: &str = "release";
 /// Entries of lists that are mended in one transaction.
 const MENDED_PER_TXN: usize = 100;
 
+/// An app's newest deployment.
+pub(crate) fn latest(store: &StoreClient, app: &AppId) -> Result<Option<Deployment>, ApiError> {
+    let listed = APP_DEPLOYMENTS.list(store, &[app.as_str()])?.0.into_iter().max_by_key(|row| row.created);
+    let Some(id) = listed.as_ref().and_then(|row| row.id.rsplit('/').next()) else { return Ok(None) };
+    Ok(DEPLOYMENTS.get(store, &[id])?.map(|row| row.value))
+}
+
 /// An app's deployments, newest first.
 pub(crate) fn of_app(controller: &Controller, app: &App) -> Result<Vec<Deployment>, ApiError> {
     let ids = APP_DEPLOYMENTS.list(&controller.store, &[app.id.as_str()])?.0.into_iter();

@@ -1,4 +1,4 @@
-//! The certificates of previews, and the job that scrubs their data.
+//! The certificates of previews, their idle time, and the job that scrubs their data.
 
 use api::controller::{self as endpoints, NewPreview, PreviewSettingsChange, PreviewSummary};
 use http1::Method;
@@ -6,8 +6,9 @@ use serde_json::json;
 use store_client::table::{RowChange, TableEvent};
 use testkit::wait_until;
 use types::Fault;
-use types::app::Release;
+use types::app::{Deployment, Release};
 use types::cell::OneOff;
+use types::preview::PreviewPhase;
 use types::route::Route;
 
 use crate::backups::ask;
@@ -77,6 +78,34 @@ fn scrub_of_another_apps_data_gets_nothing_from_the_parent() {
     let layers = world.client.call(&endpoints::ARTIFACT, &[source.artifacts[0].as_str()], &()).unwrap().layers;
     assert!(spec.contains("anonymize") && spec.contains(layers[1].as_str()), "{spec}");
     assert!(["NODE_OPTIONS", "SLIPWAY_LOCALES", "/app/manage.py"].iter().all(|word| !spec.contains(word)), "{spec}");
+}
+
+/// An end in the future stands for a deployment that has taken longer than the idle time.
+#[test]
+fn idle_time_counts_from_the_end_of_a_deployment() {
+    let world = &World::new();
+    world.app("blog");
+    ask(world, Method::Put, "/apps/blog/preview-settings", json!({ "idle_s": 30 }));
+    let state = |app: &str| world.client.call(&endpoints::APP, &[app], &()).unwrap().preview.unwrap();
+    let deploy = |branch: &str| {
+        let new = NewPreview { branch: branch.to_owned(), ..NewPreview::default() };
+        let app = world.client.call(&endpoints::PREVIEW_CREATE, &["blog"], &new).unwrap().id.to_string();
+        wait_until("the preview", LIMIT, || (state(&app).phase == PreviewPhase::Ready).then_some(()));
+        world.ended(&world.deploy(&app, &world.release(&app, &["web"], &[])).unwrap())
+    };
+    let end_at = |deployment: &Deployment, time: &str| {
+        let ended = Deployment { finished_at: Some(time.to_owned()), ..deployment.clone() };
+        api::objects::DEPLOYMENTS.put(&world.store, &[ended.id.as_str()], &ended, None).unwrap();
+    };
+    let slow = deploy("slow");
+    end_at(&slow, "2999-01-01T00:00:00Z");
+    let quick = deploy("quick");
+    wait_until("the later preview's sleep", LIMIT, || {
+        state(quick.app.as_str()).sleep.filter(|sleep| sleep.includes_datastores)
+    });
+    assert!(state(slow.app.as_str()).sleep.is_none());
+    end_at(&slow, "2020-01-01T00:00:00Z");
+    wait_until("the earlier preview's sleep", LIMIT, || state(slow.app.as_str()).sleep);
 }
 
 #[test]

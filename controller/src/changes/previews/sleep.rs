@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::cell::{CLAIMS, PRESENCE, TASKS};
 use api::objects::{ACTIVE_DEPLOYMENTS, COMPOSE_RUNS};
+use os::clock::WallTime;
 use types::app::App;
 use types::datastore::{Datastore, MemberSlot, Status, View};
 use types::preview::{PreviewPhase, PreviewSleep};
@@ -15,7 +16,7 @@ use crate::changes::datastores::preview::set_asleep;
 use crate::records::change::{By, Change};
 use crate::records::formations::{self, Counts};
 use crate::records::state::Controller;
-use crate::records::{apps, jobs, previews};
+use crate::records::{apps, deployments, jobs, previews};
 
 /// The time for which a request waits for a preview's datastores. It is below the timeouts of routers and API clients.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(25);
@@ -180,17 +181,23 @@ fn stop_jobs(controller: &Controller, id: &AppId, all: &[AppId]) -> Result<(Chan
     Ok((with_counts(controller, &previews::with(app, preview), Counts::new())?, true))
 }
 
-/// `all` has a preview, and then its services.
+/// `all` has a preview, and then its services. A deployment is a use until its end, since it may take longer than the idle time.
 fn is_in_use(controller: &Controller, all: &[AppId]) -> Result<bool, ApiError> {
     let store = &controller.store;
     let (app, preview) = previews::get(store, &all[0])?;
     let idle_ms = u64::from(preview.settings.idle_s) * 1_000;
+    let is_recent = |ms: u64| os::clock::wall().unix_millis() < ms + idle_ms;
+    let has_just_deployed = |id| -> Result<bool, ApiError> {
+        let end = deployments::latest(store, id)?.and_then(|latest| WallTime::parse(&latest.finished_at?));
+        Ok(end.is_some_and(|end| is_recent(end.unix_millis())))
+    };
     let mut is_used = preview.phase != PreviewPhase::Ready
-        || os::clock::wall().unix_millis() < preview.used_ms.max(preview.pushed_ms) + idle_ms
-        || COMPOSE_RUNS.get(store, &[app.name.as_str()])?.is_some_and(|row| row.value.ended_ms.is_none());
+        || is_recent(preview.used_ms.max(preview.pushed_ms))
+        || COMPOSE_RUNS.get(store, &[app.name.as_str()])?.is_some_and(|row| row.value.ended_ms.is_none_or(is_recent));
     for id in all {
         is_used = is_used
             || ACTIVE_DEPLOYMENTS.get(store, &[id.as_str()])?.is_some()
+            || has_just_deployed(id)?
             || controller.view.requests(store, id)?.next().is_some();
     }
     Ok(is_used)

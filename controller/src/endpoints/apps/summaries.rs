@@ -8,7 +8,7 @@ use api::controller::{AppState, AppSummaries, AppSummary, DeploymentSummary};
 use api::indexes::ROUTES_BY_APP;
 use api::metrics::{HOST_HISTORIES, HistoryQuery};
 use api::objects::APP_NAMES;
-use api::objects::{ACTIVE_DEPLOYMENTS, APP_DEPLOYMENTS, APPS, DEPLOYMENTS, FORMATIONS, RELEASES, ROUTES};
+use api::objects::{ACTIVE_DEPLOYMENTS, APPS, FORMATIONS, RELEASES, ROUTES};
 use api::overview::ask_all;
 use rpc_server::serve::Call;
 use stdx::IntoTree as _;
@@ -143,14 +143,11 @@ fn complete(
         summary.state = AppState::New;
     }
     summary.version = release.map(|release| release.version);
-    let latest = APP_DEPLOYMENTS.list(store, &[summary.id.as_str()])?.0.into_iter().max_by_key(|row| row.created);
-    if let Some(id) = latest.as_ref().and_then(|row| row.id.rsplit('/').next()) {
-        summary.deployment = DEPLOYMENTS.get(store, &[id])?.map(|row| DeploymentSummary {
-            status: row.value.status,
-            created_by: row.value.created_by,
-            created_at: row.value.created_at,
-        });
-    }
+    summary.deployment = crate::records::deployments::latest(store, &summary.id)?.map(|latest| DeploymentSummary {
+        status: latest.status,
+        created_by: latest.created_by,
+        created_at: latest.created_at,
+    });
     Ok(summary)
 }
 
