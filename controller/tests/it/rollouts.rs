@@ -183,6 +183,30 @@ fn release_command_that_fails_leaves_the_old_release_alone() {
 }
 
 #[test]
+fn worker_without_a_check_warms_up_by_default() {
+    let world = World::new();
+    let first = world.blog(1);
+    let worker = || {
+        let new = NewRelease {
+            app_id: "blog".into(),
+            artifacts: first.artifacts.iter().map(ToString::to_string).collect(),
+            processes: [("worker".parse().unwrap(), ProcessSpec::default())].into_iter().collect(),
+            ..NewRelease::default()
+        };
+        world.client.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap()
+    };
+    let old = worker();
+    world.scale("blog", &first, &[("web", 0)]);
+    world.ended(&world.deploy("blog", &old).unwrap());
+    world.scale("blog", &old, &[("worker", 1)]);
+    world.wait_up("blog", &old, 1);
+    let ended = world.ended(&world.deploy("blog", &worker()).unwrap());
+    assert_eq!(ended.status, DeploymentStatus::Complete);
+    assert_eq!(phases(&ended), ["start worker=1", "stop the old jobs"]);
+    assert!(ended.progress.all_ms >= 5_000, "the new job had to stay up for five seconds: {ended:?}");
+}
+
+#[test]
 fn paused_deployment_waits_for_a_word() {
     let world = World::new();
     world.blog(2);

@@ -12,6 +12,10 @@ use crate::{ANSWER, single_host};
 /// The time for three crashes and a rollback.
 const ROLLBACK: Duration = Duration::from_secs(120);
 
+/// A warm-up that outlasts a broken worker's life, however slowly it starts. On a busy machine the default one may end first,
+/// and the release is then rolled back instead of refused. The controller's tests cover the default.
+const LONG_WARMUP: [&str; 3] = ["deployments", "set", "warmup=2m"];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Syntax,
@@ -157,6 +161,7 @@ impl Server {
         assert!(said.contains(&format!("GET http://{}.slipway.localhost/ got status 200", self.name)), "{said}");
         if self.name == WORKER.name {
             let _ = app.slipway_here(&["scale", "worker=1"]).ok();
+            let _ = app.slipway_here(&LONG_WARMUP).ok();
         }
         let release = || cluster.json(&["info", "--app", self.name])["app"]["release"].clone();
         let good = release();
@@ -291,6 +296,8 @@ fn shared_worker_with_a_lock_is_deployed_and_a_broken_one_leaves_it_running() {
     app.deploy(&[]);
     let _ = app.slipway_here(&["volume", "attach", "data", "worker", "/data"]).ok();
     let _ = app.slipway_here(&["scale", "worker=1"]).ok();
+    // The job that gets the lock has to sit this out.
+    let _ = app.slipway_here(&["deployments", "set", "warmup=20s"]).ok();
     let out = app.slipway_here(&["env", "set", "A=1"]);
     assert!(out.code == 0 && out.stderr.contains("the old one was stopped first"), "{out}");
 
@@ -299,6 +306,7 @@ fn shared_worker_with_a_lock_is_deployed_and_a_broken_one_leaves_it_running() {
         jobs.as_array().unwrap().iter().find(|job| job["state"] == "up").unwrap()["id"].clone()
     };
     let before = up();
+    let _ = app.slipway_here(&LONG_WARMUP).ok();
     app.change(&[("work.py", "import absent\n")]);
     assert!(app.push().failed().contains("No module named 'absent'"));
     assert_eq!(up(), before);
