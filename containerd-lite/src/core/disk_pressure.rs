@@ -6,10 +6,10 @@
 //! resources and volumes are purged from the trash. Inodes are treated in the same way, with the thresholds of
 //! [`super::inodes`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use host_types::{JobId, VolumeName};
-use stdx::Instant;
+use stdx::{Instant, IntoTree as _};
 
 pub use data_dir::space::DiskSpace;
 
@@ -36,6 +36,17 @@ impl Size {
     }
 }
 
+/// The writes of evicted jobs between the measurement that led to the eviction and their exit. They must not count against a
+/// later job, such as the command that deletes the files.
+#[derive(Debug, PartialEq, Eq)]
+enum LastWrites {
+    /// No measurement has begun since the jobs ended. The set has those that still run.
+    Unknown(BTreeSet<JobId>),
+    /// The measurement under way has them all.
+    Counting,
+    Counted,
+}
+
 /// One app's disk usage, in bytes or in inodes, and its growth over roughly the last [`GROWTH_PERIOD`].
 #[derive(Debug)]
 pub struct AppUsage {
@@ -44,18 +55,26 @@ pub struct AppUsage {
     counted: Instant,
     /// The growth at the time of eviction.
     stopped: Option<u64>,
+    last_writes: LastWrites,
 }
 
 impl AppUsage {
     /// Create a record with no measurements.
     #[must_use]
     pub fn new(now: Instant) -> AppUsage {
-        AppUsage { sizes: BTreeMap::new(), since: now, counted: now, stopped: None }
+        AppUsage { sizes: BTreeMap::new(), since: now, counted: now, stopped: None, last_writes: LastWrites::Counted }
     }
 
     /// The locations measured so far.
     pub fn storages(&self) -> impl Iterator<Item = &Storage> {
         self.sizes.keys()
+    }
+
+    /// Note that a measurement begins, whose result goes to [`AppUsage::count`].
+    pub fn begin_count(&mut self) {
+        if matches!(&self.last_writes, LastWrites::Unknown(running) if running.is_empty()) {
+            self.last_writes = LastWrites::Counting;
+        }
     }
 
     /// Record measured sizes in bytes. A location's first measurement does not count as growth.
@@ -70,12 +89,21 @@ impl AppUsage {
             self.sizes.entry(storage).or_insert(Size { before: bytes, now: bytes }).now = bytes;
         }
         self.counted = now;
+        if self.last_writes != LastWrites::Counted {
+            self.stopped = self.stopped.map(|_| self.growth());
+        }
+        if self.last_writes == LastWrites::Counting {
+            self.last_writes = LastWrites::Counted;
+        }
         self.gave_back();
     }
 
     /// Forget a location that was removed, freeing its space.
     pub fn forget(&mut self, storage: &Storage) {
         self.sizes.remove(storage);
+        if let (Storage::Root(job), LastWrites::Unknown(running)) = (storage, &mut self.last_writes) {
+            running.remove(job);
+        }
         self.gave_back();
     }
 
@@ -102,9 +130,12 @@ impl AppUsage {
         self.sizes.iter().filter(move |(_, size)| size.growth() >= part).map(|(storage, _)| storage)
     }
 
-    /// Mark the app as evicted.
-    pub fn stop(&mut self) {
+    /// Mark the app as evicted, with the jobs that are being ended.
+    pub fn stop(&mut self, jobs: &[JobId]) {
         self.stopped = Some(self.growth());
+        if !jobs.is_empty() {
+            self.last_writes = LastWrites::Unknown(jobs.iter().cloned().into_set());
+        }
     }
 
     /// Whether the app is evicted and must not run.
@@ -265,7 +296,7 @@ mod tests {
     #[test]
     fn stopped_app_goes_on_when_it_has_made_room_or_others_have() {
         let mut greedy = usage(0, 3 * GIB);
-        greedy.stop();
+        greedy.stop(&[]);
         assert!(greedy.reason(minutes(3), Unit::Bytes).contains("this app's volumes grew by 3 GB since 3 min ago"));
         assert!(!greedy.try_lift_eviction(space(4 * GIB).share()), "nothing has changed");
         assert_eq!(greedy.taken(), 0, "a command that makes room is let be");
@@ -276,8 +307,26 @@ mod tests {
         greedy.count(minutes(202), volume("v", GIB / 2));
         assert!(greedy.try_lift_eviction(space(4 * GIB).share()) && !greedy.is_stopped());
         let mut greedy = usage(0, 3 * GIB);
-        greedy.stop();
+        greedy.stop(&[]);
         assert!(greedy.try_lift_eviction(space(6 * GIB).share()), "somebody else has made room");
+    }
+
+    #[test]
+    fn last_writes_of_an_evicted_job_do_not_count_against_the_next() {
+        let job = JobId::parse("h-1").unwrap();
+        let mut greedy = usage(0, 3 * GIB);
+        greedy.stop(std::slice::from_ref(&job));
+        // The first measurement overlaps the job's life, and may miss some of its files.
+        greedy.begin_count();
+        greedy.forget(&Storage::Root(job));
+        greedy.count(minutes(3), volume("v", 4 * GIB));
+        assert_eq!(greedy.taken(), 0);
+        greedy.begin_count();
+        greedy.count(minutes(4), volume("v", 5 * GIB));
+        assert_eq!(greedy.taken(), 0);
+        greedy.begin_count();
+        greedy.count(minutes(5), volume("v", 6 * GIB));
+        assert_eq!(greedy.taken(), GIB, "a later job wrote this");
     }
 
     #[test]

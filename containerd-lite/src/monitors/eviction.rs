@@ -239,7 +239,7 @@ impl State {
         let reason = if unit == Unit::Bytes { Fault::DiskFull } else { Fault::InodesExhausted }.stamp(reason);
         log::warn!(app:% = app, jobs = jobs.len(), reason:% = reason; "an app fills the disk");
         if let Some(app_state) = self.apps.get_mut(app) {
-            app_state.usage(unit).stop();
+            app_state.usage(unit).stop(jobs);
         }
         for job in jobs {
             if let Some(monitored) = self.runs.get_mut(job) {
@@ -252,6 +252,8 @@ impl State {
     fn count_app(&mut self, app: &AppId, cpu: Duration, written: u64, inodes_free: u64) {
         let Some(app_state) = self.apps.get_mut(app) else { return };
         app_state.inodes_free = inodes_free;
+        app_state.bytes.begin_count();
+        app_state.inodes.begin_count();
         (app_state.is_counting, app_state.is_new) = (true, false);
         let mut groups: BTreeMap<Storage, Option<CgroupSpec>> =
             app_state.bytes.storages().chain(app_state.inodes.storages()).map(|one| (one.clone(), None)).into_map();
