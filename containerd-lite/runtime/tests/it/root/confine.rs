@@ -340,6 +340,11 @@ fn with_own_mounts(setup: &str, body: impl FnOnce() + Send) {
     });
 }
 
+/// The lines of `text` that `other` lacks.
+fn only_in<'a>(text: &'a str, other: &str) -> impl Iterator<Item = &'a str> {
+    text.lines().filter(move |line| other.lines().all(|known| known != *line))
+}
+
 #[test]
 fn root_mounts_do_not_reach_a_host_whose_mounts_are_shared() {
     if !granted("root_mounts_do_not_reach_a_host_whose_mounts_are_shared") {
@@ -362,7 +367,11 @@ fn root_mounts_do_not_reach_a_host_whose_mounts_are_shared() {
                 assert_eq!(job.line(), "running");
                 let during = mounts();
                 job.running.delete().unwrap();
-                assert_eq!(during, before);
+                let added = Vec::from_iter(only_in(&during, &before));
+                // The namespace has copies of other tests' mounts, and loses one when its mount point is deleted.
+                let has_mount_point = |line: &&str| std::path::Path::new(line.split(' ').nth(4).unwrap()).exists();
+                let removed = Vec::from_iter(only_in(&before, &during).filter(has_mount_point));
+                assert_eq!((added, removed), (Vec::new(), Vec::new()));
             }
         }
     });
