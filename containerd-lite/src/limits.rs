@@ -65,6 +65,9 @@ pub const ASLEEP_CPU: Duration = Duration::from_micros(200);
 pub const THROTTLED_PERCENT: u64 = 20;
 /// Minimum throttled time for a report. See [`THROTTLED_PERCENT`].
 pub const THROTTLED_MIN: Duration = Duration::from_millis(100);
+/// Minimum time over which CPU use and throttling are measured. The kernel grants CPU time and adds throttled time once
+/// in 100 ms, so a shorter span can show many times the limit.
+pub const CPU_WINDOW: Duration = Duration::from_millis(500);
 
 /// Time without hitting a limit after which it is cleared from the job's status.
 pub const CALM: Duration = Duration::from_secs(30);

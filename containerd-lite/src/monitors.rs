@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use data_dir::inodes::Disk;
 use data_dir::jobdir::JobDir;
-use data_dir::stored::{StoredCounts, VERSION};
+use data_dir::stored::{Counts, StoredCounts, VERSION};
 use data_dir::{disk, process, tree};
 use host_types::{AppId, JobId};
 use os::file::Durability;
@@ -227,13 +227,15 @@ impl MonitoredRun {
         let must_count = watched.since == Since::Before;
         let mut monitored =
             MonitoredRun { watched, group, clock, cpu: Duration::ZERO, monitor, count, must_count, is_counting: false };
+        // A new run, too, has used CPU time by now, which does not belong to its first sample.
+        let cpu = monitored.clock.as_ref().and_then(CpuClock::micros).map(Duration::from_micros).unwrap_or_default();
+        let mut known = Counts::default();
         if monitored.watched.since == Since::Before {
-            monitored.cpu =
-                monitored.clock.as_ref().and_then(CpuClock::micros).map(Duration::from_micros).unwrap_or_default();
-            let known = monitored.watched.dir.reported_counts(monitored.watched.run);
-            let found = Reading { oom_kills: known.oom_kills, refused: known.refused, ..monitored.read() };
-            monitored.monitor = LimitMonitor::new(now, monitored.watched.allowance.clone(), found);
+            monitored.cpu = cpu;
+            known = monitored.watched.dir.reported_counts(monitored.watched.run);
         }
+        let found = Reading { oom_kills: known.oom_kills, refused: known.refused, cpu, ..monitored.read() };
+        monitored.monitor = LimitMonitor::new(now, monitored.watched.allowance.clone(), found);
         monitored
     }
 

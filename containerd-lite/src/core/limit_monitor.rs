@@ -12,7 +12,7 @@ use host_types::limit::{AtLimit, LimitKind};
 use host_types::units::format_binary_size;
 use stdx::{Instant, Machine};
 
-use crate::limits::{CALM, REPORT_LIMIT_AGAIN, THROTTLED_MIN, THROTTLED_PERCENT};
+use crate::limits::{CALM, CPU_WINDOW, REPORT_LIMIT_AGAIN, THROTTLED_MIN, THROTTLED_PERCENT};
 
 /// A job's resource limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,19 +117,39 @@ struct Level {
 pub struct LimitMonitor {
     allowance: Allowance,
     last: Reading,
-    looked: Instant,
+    /// The sample from which the rates of CPU use and of throttling are measured, and its time.
+    window: (Instant, Reading),
     levels: Vec<Level>,
     is_ending: bool,
 }
 
 impl LimitMonitor {
-    /// Create a monitor. `known` holds the counts reported before `now`, which are zero for a new run.
+    /// Create a monitor. `known` holds the CPU times at `now`, and the counts reported before, which are zero for a new run.
     #[must_use]
     pub fn new(now: Instant, allowance: Allowance, known: Reading) -> LimitMonitor {
-        LimitMonitor { allowance, last: known, looked: now, levels: Vec::new(), is_ending: false }
+        LimitMonitor { allowance, last: known, window: (now, known), levels: Vec::new(), is_ending: false }
     }
 
-    fn found(&self, reading: &Reading, elapsed: Duration) -> Vec<Finding> {
+    /// Close the window if it is long enough, and find whether the job was short of CPU time in it.
+    fn throttling(&mut self, now: Instant, reading: &Reading) -> Option<Finding> {
+        let elapsed = now.since(self.window.0);
+        if elapsed < CPU_WINDOW {
+            return None;
+        }
+        let (_, first) = std::mem::replace(&mut self.window, (now, *reading));
+        let limit = cpus(self.allowance.cpu_milli?);
+        let waited = reading.throttled.saturating_sub(first.throttled);
+        // Throttled time is accounted per CPU.
+        let share = percent(waited, elapsed).min(100);
+        (waited >= THROTTLED_MIN && share >= THROTTLED_PERCENT).then(|| Finding {
+            kind: LimitKind::Cpu,
+            usage: percent(reading.cpu.saturating_sub(first.cpu) * 10, elapsed),
+            weight: share,
+            message: format!("short of CPU time: the limit is {limit}, and it is throttled {share} % of the time"),
+        })
+    }
+
+    fn found(&self, reading: &Reading) -> Vec<Finding> {
         let (may, last) = (&self.allowance, &self.last);
         let mut found = Vec::new();
         let mut find = |kind, usage, weight, message| found.push(Finding { kind, usage, weight, message });
@@ -140,18 +160,6 @@ impl LimitMonitor {
                 reading.oom_kills
             );
             find(LimitKind::Memory, reading.memory_peak_bytes, reading.oom_kills, message);
-        }
-        let waited = reading.throttled.saturating_sub(last.throttled);
-        // Throttled time is accounted per CPU.
-        let share = percent(waited, elapsed).min(100);
-        if let Some(milli) = may.cpu_milli
-            && waited >= THROTTLED_MIN
-            && share >= THROTTLED_PERCENT
-        {
-            let used = percent(reading.cpu.saturating_sub(last.cpu) * 10, elapsed);
-            let message =
-                format!("short of CPU time: the limit is {}, and it is throttled {share} % of the time", cpus(milli));
-            find(LimitKind::Cpu, used, share, message);
         }
         if reading.refused > last.refused {
             let message = format!(
@@ -243,7 +251,7 @@ impl Machine for LimitMonitor {
         let mut changed = false;
         match event {
             Event::Looked { reading, wall_ms } => {
-                for finding in self.found(&reading, now.since(self.looked)) {
+                for finding in self.found(&reading).into_iter().chain(self.throttling(now, &reading)) {
                     changed |= self.meet(now, wall_ms, finding, effects);
                 }
                 let counts = Counts { oom_kills: reading.oom_kills, refused: reading.refused };
@@ -261,9 +269,9 @@ impl Machine for LimitMonitor {
                 // Open files and disk usage persist while the job is idle.
                 let lasting = |level: &&mut Level| matches!(level.at.kind, LimitKind::Files | LimitKind::Disk);
                 self.levels.iter_mut().filter(lasting).for_each(|level| level.seen = now);
+                self.window = (now, self.last);
             }
         }
-        self.looked = now;
         changed |= self.calm_down(now);
         if changed {
             self.report(effects);
