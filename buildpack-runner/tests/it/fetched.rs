@@ -1,7 +1,6 @@
 //! Buildpacks that an app names by URL, from a real server.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
@@ -133,7 +132,7 @@ fn root_buildpack_that_cannot_be_had_is_named_without_its_password() {
     let (bench, root) = (Bench::new(), TempDir::new("web"));
     let _ = repositories(root.path());
     let web = Web::new(root.path());
-    let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let closed = testkit::unused_port();
     for (url, why) in [
         (format!("http://me:s3cret@127.0.0.1:{closed}/pack.git"), "onnect"),
         (format!("http://me:s3cret@127.0.0.1:{closed}/pack.tgz"), "onnect"),

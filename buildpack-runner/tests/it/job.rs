@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -148,7 +148,7 @@ impl Bench {
         let built = outcome.built();
         let work = TempDir::new("run");
         let lower = self.lower(&built.layers_run, Some(outcome.slug.path()));
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = testkit::unused_port();
         let mut command = self.enter(work.path(), &lower, 1000, &["start", "web"]);
         command.env("PORT", port.to_string()).env("HOST", "127.0.0.1").env("SLIPWAY_JOB", "host-1234");
         let log = File::create(work.path().join("log")).unwrap();

@@ -120,8 +120,7 @@ fn every_source_of_a_debian_host_is_tried_as_its_mirror() {
     let dir = TempDir::new("stack");
     let options = foreign_host(&dir);
     fs::write(&options.os_release, "ID=debian\nVERSION_CODENAME=trixie\n").unwrap();
-    // Nothing listens on a port that was just closed.
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = testkit::unused_port();
     let sources =
         format!("deb http://127.0.0.1:{port}/vendor trixie main\ndeb http://127.0.0.2:{port}/debian trixie main\n");
     fs::create_dir_all(&options.apt_dir).unwrap();

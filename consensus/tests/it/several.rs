@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use consensus::probe::{Probed, probe};
@@ -23,13 +22,8 @@ use testkit::TempDir;
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// A loopback address that no other test has, with free ports.
 fn addresses(count: usize) -> Vec<SocketAddr> {
-    static SERIAL: AtomicU8 = AtomicU8::new(1);
-    let [.., high, low] = std::process::id().to_be_bytes();
-    let ip = IpAddr::V4(Ipv4Addr::new(127, high.max(1), low, SERIAL.fetch_add(1, Ordering::Relaxed)));
-    let taken: Vec<TcpListener> = (0..count).map(|_| TcpListener::bind((ip, 0)).unwrap()).collect();
-    taken.iter().map(|listener| listener.local_addr().unwrap()).collect()
+    (0..count).map(|_| testkit::unused_address()).collect()
 }
 
 struct Group {
@@ -307,7 +301,7 @@ fn several_members_talk_by_certificates_and_with_nobody_else() {
     // A member with a certificate of another authority is not taken in, whatever it knows.
     let mut stranger = group.options(2);
     (stranger.data_dir, stranger.name) = (group.dir.path().join("stranger"), "stranger".to_owned());
-    (stranger.peer_listen, stranger.peer_tls) = (Some(addresses(1)[0]), Some(strangers));
+    (stranger.peer_listen, stranger.peer_tls) = (Some(testkit::unused_address()), Some(strangers));
     let end = os::clock::now().after(Duration::from_secs(1));
     let started = Replica::open_until(stranger, &|| os::clock::now() > end);
     assert!(matches!(started, Err(consensus::StartError::Stopped)), "{started:?}");
@@ -452,7 +446,7 @@ fn several_members_tell_one_that_it_was_removed() {
 fn several_members_take_in_one_that_was_announced_and_none_with_the_name_of_another() {
     let group = Group::plain();
     group.all_vote();
-    let place = addresses(1)[0];
+    let place = testkit::unused_address();
     let joiner = |name: &str| {
         let mut options = group.options(0);
         (options.data_dir, options.name) = (group.dir.path().join("new"), name.to_owned());

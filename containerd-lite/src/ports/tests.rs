@@ -1,4 +1,5 @@
 use std::net::{Ipv4Addr, TcpListener};
+use std::time::Duration;
 
 use super::{holder, listening, must_hold};
 
@@ -11,7 +12,7 @@ fn own_listener_is_found() {
 
 #[test]
 fn a_port_is_held_by_who_listens_and_nobody_else() {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let listener = TcpListener::bind(testkit::unused_address()).unwrap();
     let port = listener.local_addr().unwrap().port();
     let own = i32::try_from(std::process::id()).unwrap();
     assert_eq!(must_hold(port, &[1, own]), Ok(()));
@@ -22,7 +23,8 @@ fn a_port_is_held_by_who_listens_and_nobody_else() {
     );
     assert_eq!(holder(port).unwrap().pid, Some(own));
     drop(listener);
-    assert_eq!(holder(port), None);
+    // A child that another test has just forked holds the socket until it starts its program.
+    testkit::wait_until("the port is free", Duration::from_secs(30), || holder(port).is_none().then_some(()));
 }
 
 #[test]

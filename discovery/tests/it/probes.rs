@@ -51,8 +51,7 @@ fn serve(replies: Vec<&'static str>) -> SocketAddr {
 fn tcp_check_passes_once_the_port_listens() {
     let store = Store::start();
     let host = host(&store, "h1");
-    // A port that is bound and does not listen yet refuses.
-    let address = TcpListener::bind(loopback()).unwrap().local_addr().unwrap();
+    let address = testkit::unused_address();
     host.agent.check(&job("h1-a"), address, &quick(CheckKind::Tcp), Begin::Starting).unwrap();
     assert!(host.health.recv_timeout(Duration::from_millis(100)).is_err());
     let listener = TcpListener::bind(address).unwrap();

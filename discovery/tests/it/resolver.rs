@@ -26,7 +26,7 @@ impl World {
     fn with_view(upstreams: Vec<SocketAddr>, view: View) -> World {
         let shutdown = Shutdown::new();
         let options = Options {
-            sockets: discovery::resolver::Sockets::bind(loopback()).unwrap(),
+            sockets: discovery::resolver::Sockets::bind(testkit::unused_address()).unwrap(),
             resolv_conf: PathBuf::from("/nonexistent/resolv.conf"),
             upstreams,
             view: view.clone(),
@@ -138,7 +138,7 @@ fn other_names_go_to_the_hosts_resolver_under_another_number() {
 #[test]
 fn next_resolver_is_asked_when_one_refuses_or_is_not_there() {
     let (refusing, answering) = (socket(), socket());
-    let nobody = socket().local_addr().unwrap();
+    let nobody = testkit::unused_address();
     let addresses = [&refusing, &answering].map(|socket| socket.local_addr().unwrap());
     let world = World::start(vec![nobody, addresses[0], addresses[1]]);
     let asked = query(7, "example.org");
@@ -152,7 +152,7 @@ fn next_resolver_is_asked_when_one_refuses_or_is_not_there() {
 
 #[test]
 fn failure_is_told_when_no_resolver_is_left() {
-    let nobody = socket().local_addr().unwrap();
+    let nobody = testkit::unused_address();
     for upstreams in [Vec::new(), vec![nobody]] {
         let world = World::start(upstreams);
         let answer = world.ask(&query(9, "example.org"));
@@ -295,7 +295,7 @@ fn queries_wait_until_the_view_is_loaded_and_no_limit_fails_them() {
 
 #[test]
 fn query_that_arrives_before_the_start_is_answered() {
-    let sockets = discovery::resolver::Sockets::bind(loopback()).unwrap();
+    let sockets = discovery::resolver::Sockets::bind(testkit::unused_address()).unwrap();
     let client = socket();
     client.send_to(&query(1, "none.internal"), sockets.address()).unwrap();
     assert!(discovery::resolver::Sockets::bind(sockets.address()).is_err());

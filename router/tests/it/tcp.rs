@@ -71,7 +71,7 @@ fn tcp_route_carries_both_ways_and_each_way_ends_by_itself() {
 
 #[test]
 fn tcp_route_gets_its_port_when_that_is_free_and_holds_connections_until_there_is_a_server() {
-    let (other, toy) = (TcpListener::bind("127.0.0.1:0").unwrap(), Toy::start("toy"));
+    let (other, toy) = (TcpListener::bind(testkit::unused_address()).unwrap(), Toy::start("toy"));
     let addr = other.local_addr().unwrap();
     let (_dir, router) = Standalone::with(&plan(json!({ "port": addr.port(), "leader": true }), &[]));
     assert_eq!(router.get("/.well-known/status")["missing_ports"], json!([addr.port()]));

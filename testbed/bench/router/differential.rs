@@ -9,7 +9,7 @@
 //! As a client, it reads lines of `METHOD URL BODY_BYTES FRAMING`, and prints `STATUS BODY_BYTES` or an error for each.
 
 use std::fs::{self, File};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -113,7 +113,7 @@ fn command(line: &str, built: &Path) -> Command {
 }
 
 fn serve(server: &str, built: &Path) -> Result<(Running, u16)> {
-    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let address = testkit::unused_address();
     let mut command = command(&format!("{server}{}", address.port()), built);
     // PHP's server takes its script after the address.
     command.args(server.starts_with("php").then_some("peer.php")).stdout(Stdio::null()).stderr(Stdio::null());

@@ -1,7 +1,7 @@
 //! The programs that are compared, each with one worker pinned to the first core.
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Proxy {
 
     /// The same, with a change of our router's file.
     pub(crate) fn start_with(who: Who, backend: u16, change: impl FnOnce(&mut Value)) -> Result<Proxy> {
-        let addrs = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|free| free.local_addr().unwrap());
+        let addrs = [(); 3].map(|()| testkit::unused_address());
         let (dir, backend, [http, secure, tcp]) =
             (TempDir::new("bench-router"), format!("127.0.0.1:{backend}"), addrs.map(|addr| addr.to_string()));
         let mut plan = json!({

@@ -1,10 +1,9 @@
 //! The compared stores: clusters of three members, and the kernel's statistics of their processes.
 
 use std::fs::{self, File};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -67,7 +66,7 @@ impl Cluster {
         let dir = TempDir::new(DIR);
         let kind = statfs(dir.path())?.filesystem_type();
         ensure!(kind != TMPFS_MAGIC, "{} lies in memory, where fsync costs nothing: set TMPDIR", dir.path().display());
-        let addresses = free_addresses(MEMBERS * 2)?;
+        let addresses = Vec::from_iter((0..MEMBERS * 2).map(|_| testkit::unused_address()));
         let members = addresses
             .chunks(2)
             .zip(1..)
@@ -217,16 +216,6 @@ pub(crate) fn remove_leftovers() {
             let _ = fs::remove_dir_all(entry.path());
         }
     }
-}
-
-/// On an address of its own below 127.0.0.0/8. Connections to it come from 127.0.0.1, so that none takes the port of a
-/// member while that is down.
-fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
-    static SERIAL: AtomicU8 = AtomicU8::new(1);
-    let [_, _, high, low] = std::process::id().to_be_bytes();
-    let ip = IpAddr::V4(Ipv4Addr::new(127, SERIAL.fetch_add(1, Ordering::Relaxed).max(1), high, low));
-    let listeners = (0..count).map(|_| TcpListener::bind((ip, 0))).collect::<Result<Vec<_>, _>>()?;
-    listeners.iter().map(|listener| listener.local_addr().context("read a free port")).collect()
 }
 
 fn pid(child: &Child) -> Pid {

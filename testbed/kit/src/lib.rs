@@ -9,6 +9,7 @@
 //! - [`World`]: virtual time and a network that loses, delays, duplicates, reorders and partitions.
 //! - [`codes`]: the error codes that tests have observed.
 //! - [`TempDir`], [`wait_until`], [`root`]: a temporary directory, waiting with a deadline, privileges.
+//! - [`unused_port`]: a port for a server that starts later, or for none.
 //!
 //! Invariant: the same seed gives the same run, on every machine.
 #![forbid(unsafe_code)]
@@ -16,6 +17,7 @@
 
 pub mod codes;
 mod cpu;
+mod port;
 mod program;
 pub mod root;
 pub mod script;
@@ -25,6 +27,7 @@ mod wait;
 mod world;
 
 pub use cpu::{cpu, thread_cpu};
+pub use port::{unused_address, unused_port};
 pub use program::{cached, program, python};
 pub use sweep::{Verdict, find, seed_count, steps, sweep, sweep_wide};
 pub use temp::TempDir;

@@ -29,10 +29,6 @@ impl Drop for Running {
     }
 }
 
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 /// The command line, asking a place where services are kept.
 struct Registry {
     name: &'static str,
@@ -90,7 +86,7 @@ impl Registry {
 }
 
 fn zookeeper(dir: &Path) -> (Running, Registry) {
-    let port = free_port();
+    let port = testkit::unused_port();
     let config = format!(
         "tickTime=500\ndataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n",
         dir.join("zookeeper").display()
@@ -106,7 +102,7 @@ fn zookeeper(dir: &Path) -> (Running, Registry) {
 }
 
 fn etcd(dir: &Path) -> (Running, Registry) {
-    let (clients, peers) = (free_port(), free_port());
+    let (clients, peers) = (testkit::unused_port(), testkit::unused_port());
     let (clients, peers) = (format!("http://127.0.0.1:{clients}"), format!("http://127.0.0.1:{peers}"));
     let mut command = Command::new("etcd");
     command
@@ -138,7 +134,7 @@ fn services_become_the_configuration_of_haproxy() {
     let dir = TempDir::new("haproxy");
     let (_server, place) = etcd(dir.path());
     place.wait(&[], |said| said.contains("(exit code 0)"));
-    let port = free_port().to_string();
+    let port = testkit::unused_port().to_string();
     for name in ["haproxy.cfg.in", "reload"] {
         let text = fs::read_to_string(shell::root().join("examples/haproxy").join(name)).unwrap();
         fs::write(dir.path().join(name), text.replace("8090", &port)).unwrap();

@@ -18,8 +18,8 @@ fn listener_takes_both_families_and_names_clients_plainly() {
 #[test]
 fn listener_serves_ipv4_when_ipv6_is_not_available() {
     // Without IPv6 on this machine, every port is such a port.
-    let other = TcpListener::bind("[::1]:0").ok();
-    let port = other.as_ref().map_or(0, |other| other.local_addr().unwrap().port());
+    let port = testkit::unused_port();
+    let _other = TcpListener::bind(("::1", port)).ok();
     let listener = listen_on_all(port).unwrap();
     let _stream = TcpStream::connect((Ipv4Addr::LOCALHOST, listener.local_addr().unwrap().port())).unwrap();
     assert_eq!(accept(&listener).unwrap().1.ip(), Ipv4Addr::LOCALHOST);

@@ -1,7 +1,7 @@
 //! Pebble, its name server, a store, a router, and hosts that order.
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command};
 use std::sync::Arc;
@@ -59,8 +59,7 @@ impl World {
         let name = replica.serve(&socket).unwrap();
         let mut ring = Keyring::default();
         ring.add(&[Key::new(os::clock::wall())]);
-        let held = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [dns, names, server, roots] = held.each_ref().map(|listener| listener.local_addr().unwrap());
+        let [dns, names, server, roots] = [(); 4].map(|()| testkit::unused_address());
         let (store, keys) = (StoreClient::new(&socket), Keys(Arc::new(ring)));
         let mut world =
             World { dir, store, dns, server, https_port: 0, keys, threads: Vec::new(), children: Vec::new() };
@@ -77,7 +76,6 @@ impl World {
         let config = json!({"listenAddress": server, "managementListenAddress": roots, "certificate": "own.pem",
             "privateKey": "own.key", "httpPort": http_port, "tlsPort": https_port});
         world.write("pebble.json", &json!({ "pebble": config }).to_string());
-        drop(held);
         let only_dns = format!("-dns01={names} -management={dns} -defaultIPv6= -http01= -https01= -tlsalpn01=");
         world.child("pebble-challtestsrv", &only_dns);
         world.child("pebble", &format!("-strict -config=pebble.json -dnsserver={names}"));
@@ -90,7 +88,7 @@ impl World {
     /// Put a proxy in front of Pebble that offers renewal information.
     pub(crate) fn add_renewal_info(&mut self) {
         self.write("ari_proxy.py", include_str!("ari_proxy.py"));
-        let proxy = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let proxy = testkit::unused_address();
         self.child("python3", &format!("ari_proxy.py {} {}", proxy.port(), self.server.port()));
         self.server = proxy;
         self.curl(&["-f", "--cacert", "own.pem", &format!("https://{proxy}/dir")]);
