@@ -247,9 +247,7 @@ fn certificate(dir: &Path, authority: &str, name: &str) -> TlsFiles {
     let (key, request, certificate, extensions) = (path("key"), path("csr"), path("crt"), path("ext"));
     let asks = ["req", "-subj", "/CN=member", "-keyout"];
     openssl(&[&asks[..], &[&text(&key), "-out", &text(&request)], &CURVE].concat());
-    let [.., high, low] = std::process::id().to_be_bytes();
-    let ips: Vec<String> = (0..=40).map(|last| format!("IP:127.{}.{low}.{last}", high.max(1))).collect();
-    std::fs::write(&extensions, format!("subjectAltName=DNS:{name}.test,{}", ips.join(","))).unwrap();
+    std::fs::write(&extensions, format!("subjectAltName=DNS:{name}.test,IP:127.0.0.1")).unwrap();
     let sign = ["x509", "-req", "-days", "2", "-CAcreateserial", "-in"];
     let files = [&text(&request), "-CA", &text(&ca), "-CAkey", &text(&ca_key), "-out", &text(&certificate)];
     openssl(&[&sign[..], &files.map(|file| file as &str), &["-extfile", &text(&extensions)]].concat());
