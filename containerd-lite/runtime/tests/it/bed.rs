@@ -32,7 +32,7 @@ pub(crate) struct Bed {
 /// A running container and its output.
 pub(crate) struct Job {
     pub(crate) running: Running,
-    output: std::io::PipeReader,
+    pub(crate) output: std::io::PipeReader,
 }
 
 /// Copy a program in another process. If this one had the copy open for writing, so would every child that another test

@@ -10,7 +10,7 @@ use runtime::{Exit, Mount, MountFlags, MountKind, Resource, Rlimit};
 use testkit::root::granted;
 use testkit::wait_until;
 
-use crate::bed::{Bed, LONG};
+use crate::bed::{Bed, Job, LONG};
 
 #[test]
 fn root_memory_limit_kills_and_tells() {
@@ -20,8 +20,10 @@ fn root_memory_limit_kills_and_tells() {
     let bed = Bed::new("rt-mem");
     let mut spec = bed.spec("echo up; exec tail -c 200000000 /dev/zero");
     spec.cgroup = Some(bed.group(Limits { memory_bytes: Some(16 << 20), ..Limits::default() }));
-    let mut job = bed.start(&spec);
-    let notice = job.running.cgroup().unwrap().oom_notice().unwrap().unwrap();
+    // A notice has only the events that follow it.
+    let (created, output) = bed.create(&spec);
+    let notice = created.cgroup().unwrap().oom_notice().unwrap().unwrap();
+    let mut job = Job { running: created.start().unwrap(), output };
     assert_eq!(job.line(), "up");
     let mut watched = [PollFd::new(notice.as_fd(), PollFlags::POLLIN | PollFlags::POLLPRI)];
     assert_eq!(poll(&mut watched, PollTimeout::try_from(LONG).unwrap()).unwrap(), 1);
