@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use api::router::{REQUESTS, TRAFFIC};
 use serde_json::{Value, json};
 
-use crate::standalone::{Standalone, plan, reserve, write};
+use crate::standalone::{Standalone, plan, write};
 use crate::toy::{Client, Toy, wait};
 
 #[test]
@@ -52,7 +52,7 @@ fn requests_are_counted_and_shown_by_route() {
 
 #[test]
 fn listeners_change_with_the_file_or_nothing_does() {
-    let (toy, (_held, addr)) = (Toy::start("toy"), reserve());
+    let (toy, addr) = (Toy::start("toy"), testkit::unused_address());
     let mut plan = plan(Value::Null, &[toy.addr]);
     let (dir, router) = Standalone::with(&plan);
     let refusal = router.reload(dir.path(), &json!({ "listen": [{ "address": toy.addr }], "routes": [] })).unwrap_err();
@@ -70,7 +70,7 @@ fn listeners_change_with_the_file_or_nothing_does() {
 
 #[test]
 fn successor_takes_the_listeners_and_no_request_fails() {
-    let (toy, (_held, addr)) = (Toy::start("toy"), reserve());
+    let (toy, addr) = (Toy::start("toy"), testkit::unused_address());
     let mut plan = plan(Value::Null, &[toy.addr]);
     plan["listen"] = json!([{ "address": addr }]);
     let (dir, mut router) = Standalone::with(&plan);
@@ -103,7 +103,7 @@ fn successor_takes_the_listeners_and_no_request_fails() {
 
 #[test]
 fn redirect_follows_the_port_for_https_also_on_a_kept_connection() {
-    let (mut plan, (_held, addr)) = (plan(json!({ "policy": { "https_only": true } }), &[]), reserve());
+    let (mut plan, addr) = (plan(json!({ "policy": { "https_only": true } }), &[]), testkit::unused_address());
     let (dir, router) = Standalone::with(&plan);
     let mut kept = router.client();
     kept.get("/").unwrap();

@@ -8,7 +8,7 @@ use http1::Method;
 use serde_json::{Value, json};
 
 use crate::ordinary::{accept_request, router_with_listener};
-use crate::standalone::{Standalone, plan, reserve};
+use crate::standalone::{Standalone, plan};
 use crate::toy::{Toy, wait};
 
 /// Runs `provoke`, and returns the code and the cause of the next line in the log of the router's only route.
@@ -92,7 +92,7 @@ fn backend_that_closes_or_refuses_is_explained() {
     });
     assert_mentions(&line, &["backend_closed", "inside the response head"]);
 
-    let (_held, closed) = reserve();
+    let closed = testkit::unused_address();
     let (_dir, router) = Standalone::with(&plan(json!({ "policy": { "queue_timeout_ms": 1 } }), &[closed]));
     assert_mentions(&logged(&router, || drop(router.client().get("/"))), &["Connection refused"]);
 }

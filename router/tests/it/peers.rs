@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::standalone::{Standalone, plan, reserve};
+use crate::standalone::{Standalone, plan};
 use crate::tcp::{accept, noise};
 use crate::toy::{Toy, wait};
 
@@ -48,12 +48,12 @@ fn fuzz_h2_of_another_implementation_is_served() {
 
 #[test]
 fn grpc_passes_in_all_its_forms() {
-    python("with_grpc.py", json!({ "policy": { "h2c": true, "breaker": 5 } }), reserve().1);
+    python("with_grpc.py", json!({ "policy": { "h2c": true, "breaker": 5 } }), testkit::unused_address());
 }
 
 #[test]
 fn fuzz_h1_means_to_other_parsers_what_it_means_to_the_router() {
-    python("with_h11.py", Value::Null, reserve().1);
+    python("with_h11.py", Value::Null, testkit::unused_address());
 }
 
 /// From curl by each protocol to a router, from there by h2c to another one, and on by HTTP/1.1.

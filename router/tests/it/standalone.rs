@@ -1,11 +1,9 @@
 //! A standalone router, run in a thread.
 
-use std::net::{SocketAddr, TcpListener};
-use std::os::fd::AsRawFd as _;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, setsockopt, socket, sockopt};
 use os::signal::Shutdown;
 use rpc::Client as Api;
 use rpc::endpoint::Endpoint;
@@ -45,16 +43,6 @@ pub(crate) fn plan(mut route: Value, servers: &[SocketAddr]) -> Value {
         route["domain"] = json!("*");
     }
     json!({ "routes": [route], "services": { "toy": servers } })
-}
-
-/// A port that a router can have and nobody else, for as long as the socket is kept.
-pub(crate) fn reserve() -> (TcpListener, SocketAddr) {
-    let held = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None).unwrap();
-    setsockopt(&held, sockopt::ReusePort, &true).unwrap();
-    bind(held.as_raw_fd(), &SockaddrIn::new(127, 0, 0, 1, 0)).unwrap();
-    let held = TcpListener::from(held);
-    let addr = held.local_addr().unwrap();
-    (held, addr)
 }
 
 impl Standalone {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use stdx::Rng;
 
 use crate::peers::Running;
-use crate::standalone::{Standalone, plan, reserve};
+use crate::standalone::{Standalone, plan};
 use crate::toy::{Client, Toy, wait};
 
 pub(crate) fn noise(seed: u64, bytes: usize) -> Vec<u8> {
@@ -34,7 +34,7 @@ pub(crate) fn accept(server: &TcpListener) -> TcpStream {
 
 #[test]
 fn tcp_connection_that_breaks_on_one_side_breaks_on_the_other() {
-    let (server, (_held, addr)) = (TcpListener::bind("127.0.0.1:0").unwrap(), reserve());
+    let (server, addr) = (TcpListener::bind("127.0.0.1:0").unwrap(), testkit::unused_address());
     let (_dir, _router) = Standalone::with(&plan(json!({ "port": addr.port() }), &[server.local_addr().unwrap()]));
     for turn in [0, 1].repeat(50) {
         let mut ends = [connect(addr), accept(&server)];
@@ -51,7 +51,8 @@ fn tcp_connection_that_breaks_on_one_side_breaks_on_the_other() {
 
 #[test]
 fn tcp_route_carries_both_ways_and_each_way_ends_by_itself() {
-    let (server, (_held, addr), (_dead, nobody)) = (TcpListener::bind("127.0.0.1:0").unwrap(), reserve(), reserve());
+    let (server, addr, nobody) =
+        (TcpListener::bind("127.0.0.1:0").unwrap(), testkit::unused_address(), testkit::unused_address());
     let (dir, router) =
         Standalone::with(&plan(json!({ "port": addr.port() }), &[nobody, server.local_addr().unwrap()]));
     let (mut client, (mut served, _), sent) = (connect(addr), server.accept().unwrap(), noise(1, 20_000_000));
@@ -120,7 +121,8 @@ fn proxy_protocol_is_demanded_of_balancers_and_refused_from_others() {
 fn proxy_protocol_is_spoken_as_haproxy_speaks_it() {
     let Some(haproxy) = testkit::program("haproxy") else { return };
     for (version, send) in [(1, "send-proxy"), (2, "send-proxy-v2 proxy-v2-options crc32c")] {
-        let (server, [(_a, front), (_b, middle)]) = (TcpListener::bind("127.0.0.1:0").unwrap(), [reserve(), reserve()]);
+        let (server, [front, middle]) =
+            (TcpListener::bind("127.0.0.1:0").unwrap(), [testkit::unused_address(), testkit::unused_address()]);
         let (dir, router) = Standalone::with(&json!({
             "proxy_protocol_from": ["127.0.0.1"],
             "routes": [
