@@ -6,6 +6,7 @@ const { setTimeout: pause } = require("node:timers/promises");
 const { chromium } = require("playwright-core");
 
 const TIMEOUT_MS = Number(process.env.TIMEOUT_MS ?? 180_000);
+const LAG_MS = Number(process.env.LAG_MS ?? 0);
 
 /** Text that shows if it is taken for markup, a template or a terminal's escape. */
 const MARKUP = `<img src=x id=injected onerror=alert(1)>"'&amp;{{7*7}}</script>`;
@@ -41,10 +42,24 @@ function declared(file) {
 
 const matches = (pattern, path) => new RegExp(`^${pattern.replace(/:\w+/g, "[^/]+")}$`).test(path.split("?")[0]);
 
+/** Delays pages, scripts and the outcomes of forms, but not live updates, so that a step which does not wait for them fails. */
+async function addLag(context) {
+  await context.route("**", async (route) => {
+    if (["document", "script"].includes(route.request().resourceType())) await pause(LAG_MS);
+    await route.continue().catch(() => {});
+  });
+  await context.addInitScript((lag) => {
+    const { fetch } = window;
+    const delay = (response) => new Promise((resolve) => setTimeout(resolve, document.querySelector("[aria-busy=true]") ? lag : 0, response));
+    window.fetch = (...args) => fetch(...args).then(delay);
+  }, LAG_MS);
+}
+
 /** A page with cookies of its own. Its `errors` are what its console showed. */
 async function newPage(browser, options = {}) {
   const context = await browser.newContext({ ignoreHTTPSErrors: true, reducedMotion: "reduce", ...options });
   context.setDefaultTimeout(TIMEOUT_MS);
+  if (LAG_MS) await addLag(context);
   const page = await context.newPage();
   page.errors = [];
   page.on("console", (message) => ["error", "warning"].includes(message.type()) && page.errors.push(`${page.url()}: ${message.text()}`));
@@ -52,6 +67,15 @@ async function newPage(browser, options = {}) {
   page.on("dialog", (dialog) => page.errors.push(`${page.url()}: a script opened a dialog`) && dialog.dismiss());
   page.origin = options.baseURL;
   return page;
+}
+
+/**
+ * Does a step that leads to another page, or to the same one again, and waits until that page has run its scripts. Text on the
+ * page is no sign of that: it shows before the scripts run, and a live update can bring it before the page is left.
+ */
+async function navigate(page, step) {
+  await page.waitForLoadState();
+  await Promise.all([page.waitForEvent("load"), step()]);
 }
 
 /** A page that is signed in with a token, or with a link of the host's root. */
@@ -110,4 +134,4 @@ async function run(test) {
   }
 }
 
-module.exports = { MARKUP, act, assert, declared, json, matches, newPage, newToken, post, run, settled, signIn, slipway, until };
+module.exports = { MARKUP, act, assert, declared, json, matches, navigate, newPage, newToken, post, run, settled, signIn, slipway, until };

@@ -1,6 +1,6 @@
 // A cluster of three hosts: a drain, and the loss of the quorum. HOST runs a job of the app shop, and the browser is on another one.
 const { existsSync, writeFileSync } = require("node:fs");
-const { assert, json, run, signIn, until } = require("./harness");
+const { assert, json, navigate, run, signIn, until } = require("./harness");
 
 const { HOST, POWER_FILE } = process.env;
 
@@ -26,7 +26,7 @@ run(async (browser) => {
     if (route.request().resourceType() === "eventsource") await mayUpdate;
     await route.continue().catch(() => {});
   });
-  await page.getByRole("link", { name: HOST, exact: true }).click();
+  await navigate(page, () => page.getByRole("link", { name: HOST, exact: true }).click());
   await page.getByRole("button", { name: "Drain", exact: true }).first().click();
   await dialog.locator("[name=confirm]").fill(HOST);
   await page.locator("h1").evaluate((title) => title.parentElement.insertAdjacentHTML("beforebegin", "<p class=outdated></p>"));

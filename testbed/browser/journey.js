@@ -1,5 +1,5 @@
 // A user's first day, with the keyboard alone. After the sign-in link, no page is opened by its address, and none is reloaded.
-const { assert, json, newPage, run, settled, slipway, until } = require("./harness");
+const { assert, json, navigate, newPage, run, settled, slipway, until } = require("./harness");
 
 const TABS_MAX = 80;
 
@@ -22,7 +22,7 @@ run(async (browser) => {
   }
   async function follow(name, where = page) {
     await tabTo(where.getByRole("link", { name, exact: true }).first());
-    await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
+    await navigate(page, () => page.keyboard.press("Enter"));
   }
   async function open(name, where) {
     await press(name, where);
@@ -52,7 +52,7 @@ run(async (browser) => {
 
   console.log("sign in");
   await page.goto(link);
-  await press("Continue");
+  await navigate(page, () => press("Continue"));
   await see("There are no apps yet");
 
   console.log("create an app, and watch its build");
@@ -78,14 +78,15 @@ run(async (browser) => {
   await type("count", "2");
   await page.keyboard.press("Enter");
   await see("2 of 2 up");
+  await dialog.waitFor({ state: "detached" });
 
   console.log("read live logs");
-  await page.keyboard.press("]");
+  await navigate(page, () => page.keyboard.press("]"));
   await see("started with aloha", "#log");
   slipway("run --app blog --detached -- echo a later line");
   await see("a later line", "#log");
   await type("grep", "LATER", page);
-  await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
+  await navigate(page, () => page.keyboard.press("Enter"));
   await see("a later line", "#log");
   assert(!(await page.innerText("#log")).includes("started"), "the filter passes other lines");
 
@@ -100,7 +101,7 @@ run(async (browser) => {
   console.log("add a database");
   await tab("Databases");
   await open("Add a database");
-  await press("Add", dialog);
+  await navigate(page, () => press("Add", dialog));
   await see("Available", "#databases");
   await until("the database's variables", () => slipway("env --app blog").includes("DATABASE_URL"));
   await settled("blog");
@@ -133,7 +134,7 @@ run(async (browser) => {
   const condition = page.locator("[data-condition=task_failing]");
   async function goToApps() {
     await page.keyboard.press("g");
-    await Promise.all([page.waitForEvent("load"), page.keyboard.press("a")]);
+    await navigate(page, () => page.keyboard.press("a"));
   }
   await runTask();
   await goToApps();
@@ -142,7 +143,7 @@ run(async (browser) => {
   await page.keyboard.press("/");
   await page.keyboard.type("blo");
   await page.keyboard.press("ArrowDown");
-  await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
+  await navigate(page, () => page.keyboard.press("Enter"));
   await setVariable("FIXED", "indeed");
   await goToApps();
   await condition.waitFor();

@@ -2,7 +2,7 @@
 const { execFileSync, spawn } = require("node:child_process");
 const { once } = require("node:events");
 const { mkdtempSync } = require("node:fs");
-const { MARKUP, assert, json, newPage, newToken, run, slipway, until } = require("./harness");
+const { MARKUP, assert, json, navigate, newPage, newToken, run, slipway, until } = require("./harness");
 const { faults, inspect } = require("./inspect");
 
 const DASHBOARD = "http://dashboard.slipway.localhost";
@@ -70,7 +70,7 @@ async function approveAnotherMachine(page, address) {
   await login(env, [...address, "--browser"], async (url) => {
     await page.goto(url);
     await inspect(page, "/device");
-    await page.getByLabel("Code").press("Enter");
+    await navigate(page, () => page.getByLabel("Code").press("Enter"));
   });
   assert.match(client(env, "whoami"), /kim@example\.test/);
   client(env, "logout");
@@ -115,7 +115,8 @@ async function passLogin(browser, page) {
   await page.goto(SIBLING);
   assert.equal(await page.innerText("body"), "user - role - cookie -");
   const posted = page.waitForResponse(`${SITE}/`);
-  await page.evaluate((action) => document.body.appendChild(Object.assign(document.createElement("form"), { method: "post", action })).submit(), SITE);
+  const submit = (action) => document.body.appendChild(Object.assign(document.createElement("form"), { method: "post", action })).submit();
+  await navigate(page, () => page.evaluate(submit, SITE));
   assert([401, 403].includes((await posted).status()));
   const stranger = await newPage(browser);
   await stranger.goto(SIBLING);
@@ -139,7 +140,7 @@ async function passLogin(browser, page) {
 async function openTerminal(page) {
   await page.setViewportSize({ width: 1280, height: 860 });
   await page.goto(`/apps/site/jobs/${json("ps --app site")[0].uuid.slice(0, 8)}`);
-  await page.getByRole("link", { name: "Terminal" }).click();
+  await navigate(page, () => page.getByRole("link", { name: "Terminal" }).click());
   await page.getByRole("button", { name: "Start a shell" }).press("Enter");
   await page.locator("#keyboard:focus").waitFor();
   await page.keyboard.type("sleep 600\n");
@@ -160,7 +161,7 @@ async function confirm(page, env) {
   await page.goto(refusal.match(/http\S*\/confirm\/\w+/)[0]);
   await page.getByText("lift the protection of site").waitFor();
   await inspect(page, "/confirm");
-  await page.getByRole("button", { name: "Confirm" }).press("Enter");
+  await navigate(page, () => page.getByRole("button", { name: "Confirm" }).press("Enter"));
   await page.getByText(`Confirmed by user ${KIM}`).waitFor();
   client(env, "apps unprotect site");
 }
