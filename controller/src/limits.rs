@@ -302,8 +302,8 @@ pub(crate) const OIDC_RULES_MAX: usize = 200;
 /// The requests to the OpenID provider at one time. Unauthenticated clients can cause them.
 pub(crate) const OIDC_REQUESTS_MAX: usize = 16;
 
-/// Time that a deployment waits for hosts to report the data that old jobs have outside their volumes, before it stops those jobs.
-pub(crate) const STRAY_DATA_WAIT: Duration = Duration::from_secs(1);
+/// Time that a deployment or a scaling waits for hosts to report the data that jobs have outside their volumes, before it stops them.
+pub(crate) const STRAY_DATA_WAIT: Duration = Duration::from_secs(5);
 
 /// Artifacts that the tokens of one app create, and the size of their records. Each build has a few, and unused ones go within hours.
 pub(crate) const ARTIFACTS_MAX: usize = 2_000;

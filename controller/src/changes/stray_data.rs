@@ -37,9 +37,10 @@ pub(crate) fn before_scaling(controller: &Controller, app: &str, new: &NewScale)
     let release = controller.release(release.as_str())?.value;
     let (artifacts, running) = (controller.artifacts(&release)?, jobs::of_app(controller, &app, false)?);
     let next = (&app.name, &release, artifacts.iter().find_map(|artifact| artifact.image.as_ref()));
-    let mut warnings = Vec::new();
+    let (mut warnings, deadline) = (Vec::new(), os::clock::now().after(STRAY_DATA_WAIT));
     for kind in stopping {
-        for job in running.iter().filter(|job| job.process_type == *kind && job.state == "up").take(JOBS_MAX) {
+        let jobs = running.iter().filter(|job| job.process_type == *kind && job.state == "up").take(JOBS_MAX);
+        for job in jobs.take_while(|_| os::clock::now() < deadline) {
             warnings.extend(deployment::stray_data(next, (kind, &job.id), &of_job(controller, &job.id), &[]));
         }
     }

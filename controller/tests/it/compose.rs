@@ -213,10 +213,7 @@ fn a_renamed_service_starts_after_the_jobs_of_its_old_name_have_exited() {
     renamed.remove_orphans = true;
     let mut events = world.client.lines(&endpoints::COMPOSE_UP, &["shop"], &[], &renamed).unwrap().map(Result::unwrap);
     assert!(events.any(|event| matches!(event, ComposeEvent::Progress { text, .. } if text.contains("to exit"))));
-    wait_until("db is stopping", LIMIT, || {
-        let status = api::cell::STATUS.get(&world.store, &[crate::host::HOST, job.as_str()]).unwrap()?;
-        (status.value.state == types::job::JobState::Stopping).then_some(())
-    });
+    crate::host::wait_stopping(&world.store, job.as_str());
     assert!(world.jobs("shop-postgres").is_empty());
     crate::host::end(&world.store, job.as_str(), 0);
     let Some(ComposeEvent::Done(all)) = events.last() else { panic!("the run has no result") };
@@ -269,6 +266,7 @@ fn down_stops_a_service_after_the_jobs_of_its_clients_have_exited() {
                 .filter(|one| one.deadline.is_some())
         });
         assert_eq!(listed.summary, "compose down of project shop");
+        crate::host::wait_stopping(&world.store, job.as_str());
         assert!(world.jobs("shop-db")[0].state == "up" && !down.is_finished());
         crate::host::end(&world.store, job.as_str(), 0);
         let order = Vec::from_iter(down.join().unwrap().unwrap().services.into_iter().map(|one| one.service));

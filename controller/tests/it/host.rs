@@ -29,6 +29,9 @@ pub(crate) const PROVIDER: &str = "provider.sock";
 /// While this file is in the run directory, no log is answered.
 pub(crate) const SILENT: &str = "silent";
 
+/// While this file is in the run directory, the host takes two seconds to find a database outside each job's volumes.
+pub(crate) const STRAY: &str = "stray";
+
 struct Pretender {
     store: StoreClient,
     silent: std::path::PathBuf,
@@ -92,6 +95,14 @@ pub(crate) fn start(run_dir: &Path, store: &StoreClient, shutdown: &Shutdown) ->
             Ok(())
         });
     let service = crate::host_storage::with_storage(service, store, record);
+    let stray = run_dir.join(STRAY);
+    let service = service.on(&api::host::STRAY_DATA, move |_, _, ()| {
+        if !stray.exists() {
+            return Ok(Vec::new());
+        }
+        os::clock::pause(std::time::Duration::from_secs(2));
+        Ok(vec![types::cell::StrayData { path: "/data/notes.db".to_owned(), is_database: true }])
+    });
     let provider = run_dir.join(PROVIDER);
     let outside = run_dir.to_path_buf();
     let service = service
@@ -148,6 +159,13 @@ pub(crate) fn echo(mut input: impl Read, mut output: impl Write) {
 /// Have a job end by itself.
 pub(crate) fn end(store: &StoreClient, job: &str, code: i32) {
     say(store, job, JobState::Down(DownReason::Exited { code }));
+}
+
+/// Wait until a job that lingers has got its order to stop, whose report would replace that of an earlier [`end`].
+pub(crate) fn wait_stopping(store: &StoreClient, job: &str) {
+    testkit::wait_until("the job is stopping", crate::world::LIMIT, || {
+        (STATUS.get(store, &[HOST, job]).unwrap()?.value.state == JobState::Stopping).then_some(())
+    });
 }
 
 fn say(store: &StoreClient, job: &str, state: JobState) {

@@ -73,7 +73,7 @@ fn canary_has_its_parts_of_the_requests_and_then_all() {
     let number = world.controller("h1-00000000-c0");
     world.blog(4);
     let next = world.release("blog", &["web"], &[]);
-    let canary = [10, 50].map(|percent| Trial { percent, hold_s: 5 });
+    let canary = [10, 50].map(|percent| Trial { percent, hold_s: 12 });
     let how = with(RolloutChange { canary: Some(canary.into()), ..RolloutChange::default() });
     let deployment = world.deploy_so(&next, how).unwrap();
     let share = |world: &World| SHARES.get(&world.store, &["blog-web"]).unwrap().map(|row| row.value);
@@ -308,7 +308,7 @@ fn crashes_before_a_deployment_begins_are_not_its_own() {
     let world = World::new();
     let first = world.blog(1);
     let next = world.release("blog", &["web"], &[]);
-    let settle = with(RolloutChange { settle_s: Some(2), ..RolloutChange::default() });
+    let settle = with(RolloutChange { settle_s: Some(10), ..RolloutChange::default() });
     let deployment = world.deploy_so(&next, settle).unwrap();
     let by = AbortDeployment::default();
     world.client.call(&endpoints::DEPLOYMENT_PAUSE, &[deployment.id.as_str()], &by).unwrap();
@@ -332,18 +332,27 @@ fn crashes_before_a_deployment_begins_are_not_its_own() {
 fn host_that_says_nothing_of_a_failed_job_holds_up_no_other_deployment() {
     let world = World::new();
     world.blog(1);
+    world.app("other");
+    let other = world.release("other", &["web"], &[]);
     let silent = world.dir.path().join(crate::host::SILENT);
     std::fs::write(&silent, "").unwrap();
     let failing = world.deploy("blog", &world.release("blog", &["web"], &[("BEHAVE", "crash")])).unwrap();
     let goes_back = || world.now(&failing).status == DeploymentStatus::RollingBack;
     wait_until("it goes back", LIMIT, || goes_back().then_some(()));
-    world.app("other");
-    let other = world.release("other", &["web"], &[]);
     assert_eq!(world.ended(&world.deploy("other", &other).unwrap()).status, DeploymentStatus::Complete);
     assert!(goes_back(), "it still waits for the job's last words");
     std::fs::remove_file(&silent).unwrap();
     let error = world.ended(&failing).error.unwrap();
     assert!(error.contains("exited with code 3") && error.contains("last words 2"), "{error}");
+}
+
+#[test]
+fn busy_host_still_warns_of_data_outside_volumes() {
+    let world = World::new();
+    let release = world.blog(1);
+    std::fs::write(world.dir.path().join(crate::host::STRAY), "").unwrap();
+    let notes = world.scale("blog", &release, &[("web", 0)]).notes;
+    assert!(notes.iter().any(|note| note.contains("has written a database to /data")), "{notes:?}");
 }
 
 #[test]
