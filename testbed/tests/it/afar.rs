@@ -121,8 +121,7 @@ fn cluster_is_worked_with_from_afar() {
     refused(developer(&["volume", "delete", "notes@1"]), Fault::RoleTooSmall);
     let _ = operator(&["volume", "delete", "notes@1"]).ok();
 
-    let status = operator(&["status"]).ok();
-    assert!(status.contains("2 of 2 answer"), "{status}");
+    testkit::wait_until("both hosts", ANSWER, || operator(&["status"]).ok().contains("2 of 2 answer").then_some(()));
     let health = operator(&["doctor"]);
     assert!(health.stderr.contains("`slipway doctor` on a host") && health.stdout.contains("hosts      2"), "{health}");
     refused(developer(&["status"]), Fault::RoleTooSmall);
@@ -137,8 +136,8 @@ fn cluster_is_worked_with_from_afar() {
     });
     let holder = holder.unwrap();
     let _ = holder.slipway(&["host", "pause", &controller]).ok();
-    let status = holder.slipway(&["status"]).ok();
-    assert!(status.contains("2 of 2 answer"), "{status}");
+    let status = || holder.slipway(&["status"]).ok();
+    testkit::wait_until("both hosts", ANSWER, || status().contains("2 of 2 answer").then_some(()));
     let top = holder.slipway(&["top", "--app", "shop"]).ok();
     assert_eq!(top.lines().count(), 3, "{top}");
     let _ = holder.slipway(&["host", "resume", &controller]).ok();

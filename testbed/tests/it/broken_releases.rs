@@ -290,12 +290,15 @@ fn shared_slow_start_with_a_volume_is_left_running() {
 #[test]
 fn shared_worker_with_a_lock_is_deployed_and_a_broken_one_leaves_it_running() {
     let cluster = Shared::take();
-    let work = "import fcntl, time\nfile = open('/data/lock', 'w')\nfcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)\ntime.sleep(9999)\n";
+    let work = "import fcntl, time\nfile = open('/data/lock', 'w')\nfcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)\n\
+        open('/data/held', 'w').close()\ntime.sleep(9999)\n";
     let files = [("work.py", work), ("requirements.txt", ""), ("Procfile", "worker: python3 work.py\n")];
     let app = App::from_files(&cluster, "single", &files);
     app.deploy(&[]);
     let _ = app.slipway_here(&["volume", "attach", "data", "worker", "/data"]).ok();
     let _ = app.slipway_here(&["scale", "worker=1"]).ok();
+    let is_held = || app.slipway_here(&["exec", "worker", "--", "cat", "/data/held"]).code == 0;
+    wait_until("the lock", ANSWER, || is_held().then_some(()));
     // The job that gets the lock has to sit this out.
     let _ = app.slipway_here(&["deployments", "set", "warmup=20s"]).ok();
     let out = app.slipway_here(&["env", "set", "A=1"]);

@@ -412,13 +412,18 @@ fn cluster_compose_service_that_loads_its_data_outlasts_its_health_check() {
     hosts.purge();
 }
 
-/// Each service counts its starts in a file of its name. `flaky` fails twice.
+/// Each service counts its starts in a file of its name. `flaky` fails twice. The check keeps the second run of `late` from
+/// counting as up, however long it takes to exit.
 const TASKS: &str = r#"
 x-base: &base {image: "box:1", volumes: ["data:/data"], stop_grace_period: 0s}
 services:
   web: {<<: *base, command: "httpd -f -p 80 -h /data", ports: [80]}
   quick: {<<: *base, restart: "no", command: "sh -c 'echo >> /data/quick'"}
-  late: {<<: *base, restart: "no", command: "sh -c 'echo >> /data/late; until [ -e /data/go ]; do sleep 1; done; exit 3'"}
+  late:
+    <<: *base
+    restart: "no"
+    command: "sh -c 'echo >> /data/late; until [ -e /data/go ]; do sleep 1; done; exit 3'"
+    healthcheck: {test: "test ! -e /data/go", interval: 1s, retries: 60}
   flaky: {<<: *base, restart: on-failure, command: "sh -c 'echo >> /data/flaky; [ $$(wc -l < /data/flaky) = 3 ]'"}
 volumes: {data: {}}
 "#;
@@ -435,7 +440,7 @@ fn cluster_compose_restart_policies_decide_whether_a_job_is_replaced() {
     };
     let starts = || laptop.inside("jobs-web", "cd /data; for f in flaky late quick; do wc -l < $f; done").ok();
     laptop.said("compose up");
-    assert_eq!(states(), "completed running completed running");
+    testkit::wait_until("the tasks", ANSWER, || (states() == "completed running completed running").then_some(()));
     let _ = laptop.inside("jobs-web", "touch /data/go").ok();
     testkit::wait_until("the exit", ANSWER, || (states() == "completed exited completed running").then_some(()));
     assert_eq!(starts(), "3\n1\n1\n");

@@ -15,9 +15,9 @@ fn shared_deployment_that_waits_for_a_host_can_be_taken_back() {
     // No host has that. Changes are told so, instead of being compared with what still runs.
     let said = testkit::wait_until("the reason", ANSWER, || {
         let said = app.slipway_here(&["deployments", "show"]).ok();
-        said.contains("Waits for").then_some(said)
+        said.contains("without the required tags").then_some(said)
     });
-    assert!(said.contains("without the required tags") && said.contains("v1 -> v2"), "{said}");
+    assert!(said.contains("Waits for") && said.contains("v1 -> v2"), "{said}");
     for again in [["place", "web", "disk="].as_slice(), &["env", "set", "A=1"]] {
         let refused = app.slipway_here(again).failed();
         assert!(refused.contains("is in progress") && refused.contains("slipway deployments abort"), "{refused}");

@@ -88,10 +88,13 @@ fn cluster_is_the_name_server_of_its_domain_and_leaves_dead_hosts_out() {
     await_output(host, "status", &["(address_hook_failed)"]);
     install_hook(host, &format!("echo \"$@\" >{}", host.path("hooked").display()));
     await_addresses(&hosts, &internet, &[0, 1, 2]);
-    assert_eq!(readiness(&hosts.hosts[1]), 200);
+    let await_readiness = |status| {
+        wait_until("the second host's router", PATIENCE, || (readiness(&hosts.hosts[1]) == status).then_some(()));
+    };
+    await_readiness(200);
     let _ = run(host, &format!("host drain {}", names[1])).ok();
     await_addresses(&hosts, &internet, &[0, 2]);
-    assert_eq!(readiness(&hosts.hosts[1]), 503);
+    await_readiness(503);
     let _ = run(host, &format!("host undrain {}", names[1])).ok();
 
     // An app whose volume is on the dead host fails at once, and `info` has said so.
@@ -112,6 +115,8 @@ fn cluster_is_the_name_server_of_its_domain_and_leaves_dead_hosts_out() {
     );
     drop(browser);
     await_addresses(&hosts, &internet, &[0, 1]);
+    let store = store_client::StoreClient::new(&api::paths::store_socket(&hosts.hosts[0].path("run")));
+    wait_until("the blocked service", PATIENCE, || api::discovery::BLOCKED.get(&store, &["notes-web"]).ok()?);
     let blocked = hosts.hosts[0].get_host(&format!("notes.{DOMAIN}")).unwrap();
     assert!(testkit::codes::record_in(&blocked.body).contains("code app_blocked"), "{blocked:?}");
     await_output(&hosts.hosts[0], "doctor", &[&format!("all.example.test points at {three}"), "(domain_at_dead_host)"]);

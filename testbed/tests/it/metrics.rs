@@ -94,8 +94,11 @@ fn prometheus_reads_the_cluster(host: &Cluster, secret: &str) {
             .replace("$app", ".*")
             .replace("$host", ".*")
             .replace("$__rate_interval", "1m");
-        let series = query(&expression).unwrap_or_else(|| panic!("Prometheus rejects {expression}"));
-        assert!(series > 0 || absent.iter().any(|name| expression.contains(name)), "{expression} has no data");
+        // A scrape that times out hides every series until the next one.
+        wait_until(&format!("data for {expression}"), LIMIT, || {
+            let series = query(&expression).unwrap_or_else(|| panic!("Prometheus rejects {expression}"));
+            (series > 0 || absent.iter().any(|name| expression.contains(name))).then_some(())
+        });
     }
 }
 
@@ -144,6 +147,10 @@ fn cluster_counts_across_replacements_and_keeps_its_history() {
     let last = before["points"].as_array().unwrap().last().unwrap();
     assert!(totals(&before)[0] > 20 && last["memory_bytes"].as_u64() > Some(100_000), "{before}");
     restart_daemon(&mut host);
+    let daemon = rpc::Client::socket(&host.path("run/host.sock"));
+    wait_until("the new daemon's first reading of the router, which it counts from", LIMIT, || {
+        daemon.call(&api::metrics::HOST_SAMPLE, &[], &()).ok().filter(|sample| !sample.routes.is_empty())
+    });
     request(&host, "empty.slipway.localhost", 1, 503);
     let week = |app: &str| totals(&host.json(&["metrics", "--app", app, "--since", "7d"]));
     assert_eq!(week("blog"), totals(&before));

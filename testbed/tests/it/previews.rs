@@ -64,7 +64,8 @@ fn cluster_branches_get_previews_that_leave_nothing() {
     let _ = app.git(&["push", "slipway", "Fix/Ünïcode_login:main"]).ok();
     let ids = inventory.newer_apps(&cluster);
     let _ = app.git(&["push", "slipway", "--delete", "Fix/Ünïcode_login"]).ok();
-    assert_eq!((get(&cluster, &first, "/").status, get(&cluster, "site", "/").body.as_str()), (404, "first"));
+    cluster.wait_gone(&first, LIMIT);
+    assert_eq!(get(&cluster, "site", "/").body, "first");
     assert_eq!(app.clone_back(), app.git(&["rev-parse", "Fix/Ünïcode_login"]).ok());
 
     let password =

@@ -81,6 +81,10 @@ fn cluster_provider_makes_resources_for_apps() {
     assert_eq!(count(), "1");
     let _ = cluster.slipway(&["delete", "--yes", "--purge", "shop"]).ok();
     assert!(testkit::wait_for(ANSWER, || (count() == "0").then_some(())).is_some());
-    let _ = cluster.slipway(&["provider", "remove", "db"]).ok();
+    // The controller forgets the resource only after the provider's response.
+    let removed = testkit::wait_until("the last resource to be forgotten", ANSWER, || {
+        Some(cluster.slipway(&["provider", "remove", "db"])).filter(|out| !out.stderr.contains("(provider_in_use)"))
+    });
+    let _ = removed.ok();
     let _ = cluster.slipway(&["delete", "--yes", "databases"]).ok();
 }

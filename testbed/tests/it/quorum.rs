@@ -75,7 +75,17 @@ fn database_with(hosts: &Hosts, app: &str, at: usize, role: &str) -> Database {
     let host = &hosts.hosts[at];
     let database = Database::add(host, app, &[]);
     let _ = database.sql(host, "create table rows as select generate_series(1, 100) as n").ok();
+    take_role(hosts, &database, at, role);
+    database
+}
+
+/// Moves a role to the member on the host `at`. Returns whether that member had it already.
+fn take_role(hosts: &Hosts, database: &Database, at: usize, role: &str) -> bool {
+    let host = &hosts.hosts[at];
     let view = database.until(host, View::is_settled);
+    if host_of(hosts, &view, role) == at {
+        return true;
+    }
     if (host_of(hosts, &view, "primary") == at) != (role == "primary") {
         let is_successor = |id: &str| (id == name(hosts, at)) == (role == "primary");
         let (seat, _) = view.wanted.seats.iter().find(|(_, slot)| is_successor(slot.host.as_str())).unwrap();
@@ -91,8 +101,7 @@ fn database_with(hosts: &Hosts, app: &str, at: usize, role: &str) -> Database {
         database.until(host, |view| view.state.as_ref().unwrap().sync.is_some_and(|now| now != sync));
         let _ = its_host.slipway(&["host", "resume", job]).ok();
     }
-    assert_eq!(host_of(hosts, &database.until(host, View::is_settled), role), at);
-    database
+    false
 }
 
 /// Creates a database of one member with 100 rows in its backup, and returns it with its host.
@@ -182,11 +191,16 @@ fn cluster_continues_on_one_survivor_of_three() {
     let at = (0..3).rfind(|at| ![single_at, controller_at].contains(at)).unwrap();
     let lost = [(at + 1) % 3, (at + 2) % 3];
     let lost_names = names(&hosts, &lost);
-    let databases = ["primary", "sync", "async"].map(|role| database_with(&hosts, role, at, role));
+    let roles = ["primary", "sync", "async"];
+    let databases = roles.map(|role| database_with(&hosts, role, at, role));
     let _ =
         hosts.hosts[at].slipway(&["volume", "create", "files", "--app", "web", "--host", &name(&hosts, lost[0])]).ok();
     has(&recover(&hosts.hosts[at], &lost_names).failed(), "has a quorum");
 
+    // A member that has stalled for a few seconds since has lost its role.
+    testkit::wait_until("the roles on the survivor", PATIENCE, || {
+        databases.iter().zip(roles).all(|(database, role)| take_role(&hosts, database, at, role)).then_some(())
+    });
     stop_without_a_quorum(&mut hosts, at, &lost);
     let host = &hosts.hosts[at];
     let job = host.json(&["ps", "--app", "web"])[0].clone();

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use testbed::App;
+use testbed::cluster::HTTP_PORT;
+use testbed::http::Connection;
 use testbed::scenario::deploys::release_app;
 use testbed::scenario::rollouts;
 
@@ -37,7 +39,9 @@ fn cluster_app_that_sleeps_wakes_with_its_first_request() {
     let shown = app.slipway_here(&["scale"]).ok();
     assert!(shown.contains("web=0  asleep; a request wakes 1"), "{shown}");
     let start = os::clock::now();
-    let answer = cluster.get("drowsy").unwrap();
+    // The router holds a request for 30 s, which is longer than `Cluster::get` waits.
+    let mut connection = Connection::open(&cluster.net, HTTP_PORT, Duration::from_secs(60)).unwrap();
+    let answer = connection.get("drowsy.slipway.localhost", "/").unwrap();
     assert_eq!((answer.status, answer.body.as_str()), (200, "release first\n"));
     println!("woken and answered after {:?}", os::clock::now().since(start));
     let asleep = || app.slipway_here(&["scale"]).ok().contains("web=0  asleep").then_some(());
