@@ -150,7 +150,7 @@ fn undelete_yields_to_the_new_owners_of_its_names() {
 
 #[test]
 fn renamed_undelete_takes_no_traffic_by_an_explicit_service_name() {
-    let world = World::new();
+    let mut world = World::new();
     world.app("blog");
     let like = world.release("blog", &["web"], &[]);
     let mut processes = json!(like.processes);
@@ -158,12 +158,21 @@ fn renamed_undelete_takes_no_traffic_by_an_explicit_service_name() {
     let new = json!({ "app_id": "blog", "artifacts": like.artifacts, "processes": processes });
     let release = serde_json::from_value(ask(&world, &Method::Post, "/releases", &new)).unwrap();
     world.ended(&world.deploy("blog", &release).unwrap());
+    // A scheduler that misses the deletion would keep the job, which has the old service.
+    world.stop_scheduler();
     let id = delete(&world, "blog");
     world.app("blog");
+    let renamed = NewUndelete { name: "blog-old".into(), ..NewUndelete::default() };
+    let early = refusal(world.client.call(&endpoints::TRASH_UNDELETE, &[&id], &renamed));
+    assert!(early.retryable && early.message.contains("still stopping"), "{early}");
+    world.start_scheduler();
     undelete(&world.client, &id, "blog-old", "").unwrap();
     world.wait_up("blog-old", &release, 1);
-    let claims = CLAIMS.select(&world.store, Some).unwrap().into_iter();
-    let services = Vec::from_iter(claims.filter_map(|row| row.value.spec.service).map(|service| service.name));
+    let claims = wait_until("only the new job is left", LIMIT, || {
+        let claims = CLAIMS.select(&world.store, |row| Some(row.value)).unwrap();
+        (!claims.is_empty() && claims.iter().all(|claim| claim.stop.is_none())).then_some(claims)
+    });
+    let services = Vec::from_iter(claims.into_iter().filter_map(|claim| claim.spec.service).map(|one| one.name));
     assert_eq!(services, ["blog-old-web".parse().unwrap()]);
     assert_eq!(routes(&world, "blog-old"), ["blog-old.example.org/ blog-old-web"]);
 }

@@ -30,7 +30,7 @@ pub(crate) struct World {
     pub(crate) shutdown: Shutdown,
     listening: Vec<Listening>,
     socket: Option<os::socket::SocketName>,
-    scheduler: Option<JoinHandle<()>>,
+    scheduler: Option<(Shutdown, JoinHandle<()>)>,
     controllers: Vec<(Shutdown, JoinHandle<()>)>,
 }
 
@@ -56,14 +56,7 @@ impl World {
         let store = StoreClient::new(&socket);
         let ring = crate::keyring::serve(dir.path(), &shutdown);
         let host = crate::host::start(dir.path(), &store, &shutdown);
-        let options = scheduler::Options {
-            run_dir: dir.path().into(),
-            job: "h1-00000000-s0".parse().unwrap(),
-            name: "scheduler".to_owned(),
-        };
-        let stop = shutdown.clone();
-        let scheduler = os::thread::spawn("scheduler", move || scheduler::run(options, stop).unwrap()).unwrap();
-        World {
+        let mut world = World {
             client: Client::service(dir.path(), endpoints::SERVICE),
             dir,
             store,
@@ -71,8 +64,29 @@ impl World {
             shutdown,
             listening: vec![host, ring],
             socket: Some(listening),
-            scheduler: Some(scheduler),
+            scheduler: None,
             controllers: Vec::new(),
+        };
+        world.start_scheduler();
+        world
+    }
+
+    pub(crate) fn start_scheduler(&mut self) {
+        let options = scheduler::Options {
+            run_dir: self.dir.path().into(),
+            job: "h1-00000000-s0".parse().unwrap(),
+            name: "scheduler".to_owned(),
+        };
+        let shutdown = Shutdown::new();
+        let stop = shutdown.clone();
+        let role = os::thread::spawn("scheduler", move || scheduler::run(options, stop).unwrap()).unwrap();
+        self.scheduler = Some((shutdown, role));
+    }
+
+    pub(crate) fn stop_scheduler(&mut self) {
+        if let Some((shutdown, role)) = self.scheduler.take() {
+            shutdown.ask();
+            let _ = role.join();
         }
     }
 
@@ -264,7 +278,7 @@ impl Drop for World {
             let _ = role.join();
         }
         self.shutdown.ask();
-        let _ = self.scheduler.take().unwrap().join();
+        self.stop_scheduler();
         for listening in self.listening.drain(..) {
             listening.finish();
         }

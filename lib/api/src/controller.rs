@@ -184,7 +184,7 @@ endpoints! {
 
     /// List the deleted apps, resources and volumes that the caller can undelete.
     TRASH: get "/trash", Needs::Some(Role::AppAdmin), () => Vec<TrashEntry>;
-    /// Undelete an app, a resource or a volume. The error is retryable while jobs that use its volumes are still stopping.
+    /// Undelete an app, a resource or a volume. The error is retryable while jobs that use its volumes, or another app's service, are still stopping.
     TRASH_UNDELETE: post "/trash/:entry/undelete", Needs::Some(Role::AppAdmin), NewUndelete => Undeleted;
     /// Delete an entry of the trash permanently. An app takes the entries of its resources and volumes with it.
     TRASH_PURGE: delete "/trash/:entry", Needs::Some(Role::AppAdmin), () => TrashEntry;

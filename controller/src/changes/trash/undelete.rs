@@ -14,6 +14,7 @@ use store_client::table::Row;
 use types::access::{Grant, Role};
 use types::app::{App, Release};
 use types::cell::Task;
+use types::host::Claim;
 use types::provider::Resource;
 use types::sink::Sink;
 use types::trash::{DeletedApp, TrashRecord, TrashState};
@@ -60,11 +61,21 @@ pub(crate) fn begin(
     }
     let (app, wanted) = with_free_services(store, &deleted.app, name)?;
     if app.service_prefix() != deleted.app.service_prefix() {
+        // The scheduler would keep such a job, and it would get the requests of the app that now has its service.
+        let is_kept = |claim: &Claim| claim.spec.app == app.id && claim.spec.service.is_some() && claim.stop.is_none();
+        if !CLAIMS.select(store, |row| is_kept(&row.value).then_some(()))?.is_empty() {
+            return Err(still_stopping(&row.value));
+        }
         let [old, new] = [&deleted.app, &app].map(App::service_prefix);
         notes.push(format!("another app has the private name {old}-web.internal; this app's is {new}-web.internal"));
     }
     let change = services::claim(store, Change::new(), &app, wanted.into_iter().take(SERVICES_PER_TXN))?;
     Ok((revive(change, row, deleted, &app, grant), notes))
+}
+
+fn still_stopping(record: &TrashRecord) -> ApiError {
+    let text = format!("the jobs of {} are still stopping", record.name);
+    ApiError::retryable(Code::Conflict, text).hint("try again when they have stopped")
 }
 
 /// Refuse while a stopping job still uses a volume of the object, which its successor would share. Returns a note for each lost volume.
@@ -80,8 +91,7 @@ pub(super) fn check_volumes(store: &StoreClient, record: &TrashRecord) -> Result
         is_mounted |= mounts.any(|mount| record.volumes.contains(&mount.volume));
     }
     if is_mounted {
-        let text = format!("the jobs of {} are still stopping", record.name);
-        return Err(ApiError::retryable(Code::Conflict, text).hint("try again when they have stopped"));
+        return Err(still_stopping(record));
     }
     let hosts = cell::HOSTS.list(store, &[])?.0;
     let mut notes = Vec::new();
