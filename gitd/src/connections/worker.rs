@@ -134,6 +134,10 @@ impl<'a> Worker<'a> {
             let failed = |error: ApiError| Snapshot { failure: Some(error.message.into()), ..Snapshot::default() };
             let snapshot = self.jobs(&record).ask(&context, work).unwrap_or_else(failed);
             self.tracker.observe(clock::now(), snapshot);
+            // The poll may have found a commit that was pushed after a pause.
+            if record.paused_by.is_none() {
+                record.paused_by = read(receiver, id)?.and_then(|now| now.paused_by);
+            }
             self.add_learned_keys(&mut record);
         }
         // Before the answer, so that the user sees the result.
