@@ -279,7 +279,7 @@ impl Cluster {
     #[must_use]
     pub fn hold(&self, words: &[&str]) -> Held {
         // It is the child of a child: only somebody inside can end it.
-        const HOLD: &str = r#""$@" & read -r _; kill -9 $!"#;
+        const HOLD: &str = r#""$@" & read -r _; kill -9 $!; wait $!"#;
         let mut command = self.command(Path::new("bash"));
         command.args(["-c", HOLD, "bash"]).args(words).stdin(Stdio::piped());
         Held(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())

@@ -31,7 +31,11 @@ fn job_that_waits_is_listed_with_its_reason() {
     let counts = std::collections::BTreeSet::from_iter(all.iter().map(|job| job.restarts));
     assert!((0..5).all(|count| counts.contains(&count)), "each job has the crashes before it: {counts:?}");
     assert!(job.run_at > bad.created_at, "{job:?}");
-    let stop = refusal(world.client.call(&endpoints::JOB_STOP, &["blog", &job.uuid], &()));
+    // It is not listed during a restart.
+    let stop = wait_until("it waits again", LIMIT, || {
+        Some(refusal(world.client.call(&endpoints::JOB_STOP, &["blog", &job.uuid], &())))
+            .filter(|error| error.code != Code::NotFound)
+    });
     assert!(stop.code == Code::Conflict && stop.hint.is_some(), "{stop}");
     world.set_formation("blog", &bad, &[("web", 0)]).unwrap();
     wait_until("nothing waits", LIMIT, || world.jobs("blog").is_empty().then_some(()));

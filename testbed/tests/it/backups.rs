@@ -151,9 +151,9 @@ fn outage_is_reported_and_made_up_for(host: &Cluster, minio: &mut Minio, databas
 /// Kill the daemon, and the command with it, once the operation has reached a step. It must then finish by itself.
 fn survives_a_kill(host: &mut Cluster, args: &[&str], step: &str) {
     let mut command = host.command(&shell::binary());
+    let since_ms = os::clock::wall().unix_millis();
     let mut client = command.args(["--app", "shop"]).args(args).stderr(Stdio::null()).spawn().unwrap();
     let store = store_client::StoreClient::new(&api::paths::store_socket(&host.path("run")));
-    let since_ms = os::clock::wall().unix_millis();
     let id = testkit::wait_until(step, PATIENCE, || {
         let all =
             api::backup_tables::OPERATIONS.list(&store, &[]).unwrap().0.into_iter().map(|row| row.value.operation);

@@ -90,6 +90,9 @@ fn cluster_ends_every_open_connection_of_a_removed_user_on_every_host() {
         stream.write_all(request.as_bytes()).and_then(|()| stream.read(&mut head)).unwrap();
         head.starts_with(b"HTTP/1.1 101").then_some(stream)
     };
+    for host in &hosts.hosts {
+        wait_until("the route's login", LIMIT, || host.get("site").ok().filter(|answer| answer.status == 401));
+    }
     let sockets = Vec::from_iter(hosts.hosts.iter().map(|host| wait_until("the login", LIMIT, || open_socket(host))));
     // psql is the client's own here, so it ends only when its tunnel does.
     let tunnel = r#"url=$("$CLIENT" env get DATABASE_URL | sed 's|@[^/]*|@127.0.0.1:15432|; s|?.*||'); "$CLIENT" pg proxy & proxy=$!

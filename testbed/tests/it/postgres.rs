@@ -171,7 +171,10 @@ fn connections_of_each_plan(host: &Cluster, shop: &Database) {
         memory.map(|memory| shop.ask(host, &["set", memory]));
         let before = started(host, shop);
         has(&shop.ask(host, &["info"]), &format!(" of {connections}\n"));
-        assert_eq!(python(host, "postgres_load.py", &[&url(host, shop, "DATABASE_URL")]).trim(), connections);
+        // The member's health check takes a connection for a moment.
+        testkit::wait_until(&format!("exactly {connections} connections"), PATIENCE, || {
+            (python(host, "postgres_load.py", &[&url(host, shop, "DATABASE_URL")]).trim() == connections).then_some(())
+        });
         let after = || Some(shop.sql(host, "select pg_postmaster_start_time()")).filter(|after| after.code == 0);
         assert_eq!(testkit::wait_until("a free connection", PATIENCE, after).stdout, before);
     }

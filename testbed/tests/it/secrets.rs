@@ -178,8 +178,9 @@ fn cluster_hosts_keep_their_keys_together() {
     testkit::wait_until("the keys are back", SOON, || (keys(&hosts.hosts[1]) == second).then_some(()));
     // A key that nobody has: what was sealed with it does not start, and says what to do. What runs goes on.
     let kept: Vec<String> = hosts.hosts.iter().map(|host| std::fs::read_to_string(ring(host)).unwrap()).collect();
-    for host in &mut hosts.hosts {
-        std::fs::write(ring(host), "slipway key ring 1\n").unwrap();
+    // A host with a damaged file fetches nothing, so none gets the key back from one that still has it.
+    for text in ["damaged\n", "slipway key ring 1\n"] {
+        hosts.hosts.iter().for_each(|host| std::fs::write(ring(host), text).unwrap());
     }
     let host = &hosts.hosts[0];
     let failed = host.slipway(&["run", "--app", "vault", "--no-tty", "--", "true"]).failed();

@@ -224,7 +224,7 @@ fn waits(app: &App<'_>, report: &mut Report) {
         (Fault::NoCpuLeft, "more cores than any host has", "cpu=900"),
     ] {
         // It would wait for a host; it says so meanwhile.
-        let run = format!("timeout 3 {} run --app shop --no-tty --limit {limit} -- true", shell::binary().display());
+        let run = format!("timeout 6 {} run --app shop --no-tty --limit {limit} -- true", shell::binary().display());
         report.by(fault, what, &app.inside("sh", &["-c", &run]));
     }
 }
@@ -259,7 +259,9 @@ fn jobs(cluster: &Cluster, app: &App<'_>, report: &mut Report) {
 fn volumes(cluster: &Cluster, app: &App<'_>, report: &mut Report) {
     let _ = app.slipway_here(&["volume", "create", "notes"]).ok();
     let job = app.slipway_here(&["run", "-d", "--volume", "notes:/notes", "--", "sleep", "100000"]).ok();
-    report.soon(Fault::VolumeInUse, "a volume that a job has", || app.slipway_here(&["volume", "delete", "notes"]));
+    let is_up = || app.slipway_here(&["exec", job.trim(), "--", "true"]).code == 0;
+    testkit::wait_until("the job to be up", ANSWER, || is_up().then_some(()));
+    report.by(Fault::VolumeInUse, "a volume that a job has", &app.slipway_here(&["volume", "delete", "notes"]));
     let _ = cluster.slipway(&["kill", "--app", "shop", "--now", job.trim()]).ok();
 }
 

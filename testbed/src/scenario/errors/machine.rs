@@ -101,10 +101,14 @@ fn configuration(cluster: &Cluster, report: &mut Report) {
     let nobody = ["--reuid", "65534", "--regid", "65534", "--clear-groups", binary.to_str().unwrap(), "apps"];
     report.by(Fault::NotRoot, "somebody who is not root", &cluster.inside("setpriv", &nobody));
     report.by(Fault::HostNotFound, "a host that there is not", &cluster.slipway(&["host", "undrain", "nothing"]));
-    // Before it is renewed, which takes some seconds.
+    // The daemon renews it every ten seconds, which can be before `doctor` reads it.
     let certificate = cluster.path("data/trust/host.crt");
     let script = format!("touch -d '40 days ago' {} && {} doctor", certificate.display(), binary.display());
-    report.by(Fault::CertificateExpired, "a certificate that is not renewed", &cluster.inside("sh", &["-c", &script]));
+    let doctor = testkit::wait_until("doctor to find the old certificate", ANSWER, || {
+        Some(cluster.inside("sh", &["-c", &script]))
+            .filter(|out| super::names(&format!("{}{}", out.stdout, out.stderr), Fault::CertificateExpired))
+    });
+    report.by(Fault::CertificateExpired, "a certificate that is not renewed", &doctor);
 }
 
 fn invitations(cluster: &Cluster, report: &mut Report) {
