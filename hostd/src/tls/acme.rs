@@ -39,6 +39,7 @@ pub(crate) fn order(config: &Config, store: &StoreClient, shutdown: &Shutdown) -
     let options = acme::Options {
         store: store.clone(),
         host: config.host.clone(),
+        run_dir: config.run_dir.clone(),
         seals: Box::new(Keys { config: config.clone(), store: store.clone() }),
         dns_hook: std::path::absolute(config.file.with_file_name(DNS_HOOK))?,
     };

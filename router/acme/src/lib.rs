@@ -1,7 +1,7 @@
 //! Gets certificates for routes from an ACME server (RFC 8555), and renews them when the server suggests it (RFC 9773).
 //!
-//! It reads routes from the store and writes challenges and certificates there, without contacting a router. Entry point: [`run`],
-//! on every host.
+//! It reads routes from the store and writes challenges and certificates there. A validation starts once the hosts have
+//! confirmed its challenge (`api::barrier`). Entry point: [`run`], on every host.
 //!
 //! ```text
 //! routes, certificates, orders -> core::plan -> order: account, order, challenge, finalize -> certificate
@@ -44,6 +44,8 @@ pub struct Options {
     pub store: StoreClient,
     /// This host's id.
     pub host: HostId,
+    /// Its run directory, through which it reaches the other hosts.
+    pub run_dir: PathBuf,
     /// Its keyring.
     pub seals: Box<dyn Seals>,
     /// The program that sets and removes the records of dns-01.

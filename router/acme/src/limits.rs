@@ -41,8 +41,8 @@ pub(crate) const PLAN_GAP: Duration = Duration::from_millis(500);
 /// The time until a dead leader is replaced.
 pub(crate) const LEASE_TTL: Duration = Duration::from_secs(15);
 
-/// The wait for routers to see a challenge. They take milliseconds; this allows for a busy one.
-pub(crate) const PROPAGATION_WAIT: Duration = Duration::from_secs(1);
+/// The time that a host gets to learn a challenge if it cannot confirm it, as one of an earlier version cannot.
+pub(crate) const UNCONFIRMED_WAIT: Duration = Duration::from_secs(1);
 
 /// The shortest interval between polls of an order.
 pub(crate) const POLL_GAP: Duration = Duration::from_millis(500);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use api::acme::{
     ACCOUNTS, Account, AcmeSettings, Binding, CHALLENGES, Challenge, ChallengeKind, ORDERS, OWNER, OpenOrder, Order,
 };
+use api::barrier::Barrier;
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::entry::EntrySettings;
 use api::keyring::{Confidential, ROUTERS};
@@ -19,7 +20,7 @@ use types::route::Route;
 use crate::client::{Problem, Server};
 use crate::core::plan::{self, Cause, Failure};
 use crate::leader::Leader;
-use crate::limits::{ERROR_CHARS_MAX, POLL_GAP, POLL_MAX, PROPAGATION_WAIT, TOKEN_BYTES_MAX};
+use crate::limits::{ERROR_CHARS_MAX, POLL_GAP, POLL_MAX, TOKEN_BYTES_MAX, UNCONFIRMED_WAIT};
 use crate::{Error, hook};
 
 /// An order, an authorization or a challenge, as the server returns it.
@@ -204,14 +205,14 @@ impl Attempt<'_> {
         let offered = offered
             .ok_or_else(|| Error::new(Cause::Refused, format!("the ACME server does not offer {}", kind.as_str())))?;
         let proof = server.key.key_authorization(&offered.token);
-        let mut validate = |()| {
+        let mut validate = || {
             if offered.status == "pending" {
                 server.post(&offered.url, Some(json!({})))?;
             }
             self.poll(server, url, &["pending"])?.valid().map(drop)
         };
         if kind == ChallengeKind::Dns && !self.entry.serves(domain) {
-            let outcome = hook::run(self.leader, "add", domain, &proof).and_then(&mut validate);
+            let outcome = hook::run(self.leader, "add", domain, &proof).and_then(|()| validate());
             if let Err(error) = hook::run(self.leader, "remove", domain, &proof) {
                 log::warn!(domain:% = domain, error:% = error; "the record of a challenge may be left in DNS");
             }
@@ -224,8 +225,22 @@ impl Attempt<'_> {
             CHALLENGES.encode(&challenge),
             Some(self.leader.term.lease()),
         ))?;
-        let outcome = self.leader.pause(PROPAGATION_WAIT).and_then(validate);
+        let outcome = self.validate_once_served(validate);
         self.leader.write(Txn::new().delete(&key)).and(outcome)
+    }
+
+    /// Wait until the routers and name servers have the stored challenge: the server may contact any of them, and tries only once.
+    /// A host that does not confirm it must not stop renewals, so it is only named if the validation fails.
+    fn validate_once_served(&self, validate: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
+        let options = self.leader.options;
+        let barrier = Barrier::run(&options.store, &options.run_dir)?;
+        let Some(first) = barrier.unconfirmed.first() else { return validate() };
+        self.leader.pause(UNCONFIRMED_WAIT)?;
+        let mut outcome = validate();
+        if let Err(Error::Failed(failure)) = &mut outcome {
+            failure.why = format!("{}; {} may not have had the challenge ({})", failure.why, first.host, first.reason);
+        }
+        outcome
     }
 
     /// Read a resource until its status is none of these.

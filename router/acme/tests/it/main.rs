@@ -4,6 +4,7 @@
 mod world;
 
 use api::acme::{ACCOUNTS, CHALLENGES, ChallengeKind, LEADER, ORDERS, OWN, RENEWALS, SETTINGS};
+use api::barrier::Applied;
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use testkit::wait_until;
 use types::secret::is_sealed;
@@ -50,6 +51,31 @@ fn name_that_leads_elsewhere_waits_and_the_next_is_proved_by_tls() {
     let failed = ORDERS.get(&world.store, &["away.example.org"]).unwrap().unwrap().value;
     assert!(failed.failures == 1 && failed.open.is_none() && failed.error.contains("connect"), "{failed:?}");
     assert_eq!(world.orders(), 2);
+}
+
+#[test]
+fn validation_waits_for_every_host_and_names_one_that_does_not_confirm_the_challenge() {
+    const VALIDATION: &str = "POST /chalZ/";
+    let mut world = World::start();
+    let log = world.dir.path().join("pebble.log");
+    let validations = move || std::fs::read_to_string(&log).unwrap().matches(VALIDATION).count();
+    let (sender, requests) = std::sync::mpsc::channel();
+    let store = world.store.clone();
+    world.daemon("slow", move |revision| {
+        let challenge = CHALLENGES.select(&store, Some).unwrap().remove(0);
+        sender.send((challenge.revision <= revision, validations())).unwrap();
+        Applied::without("router")
+    });
+    world.dns("add-a", r#"{"host": "away.example.org.", "addresses": ["127.0.0.2"]}"#);
+    world.route("away.example.org");
+    world.route("b.example.org");
+    world.turn_on(ChallengeKind::Http);
+    world.host("h1");
+    world.wait_trusted("b.example.org");
+    let requests = Vec::from_iter(requests.try_iter());
+    assert!(matches!(requests[..], [(true, 0), (true, 1..)]), "{requests:?}");
+    let failed = ORDERS.get(&world.store, &["away.example.org"]).unwrap().unwrap().value;
+    assert!(failed.error.ends_with("slow may not have had the challenge (not confirmed by: router)"), "{failed:?}");
 }
 
 #[test]

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use acme::Seals;
 use api::acme::{AcmeSettings, ChallengeKind, ORDERS, OWN, SETTINGS};
+use api::barrier::{APPLY, Applied, apply_on_host};
+use api::cell::{HOSTS, PRESENCE};
 use api::keyring::{Confidential, OPEN_ROUTE_KEYS, ROUTERS};
 use api::objects::ROUTES;
 use api::paths;
@@ -20,6 +22,7 @@ use serde_json::{Value, json};
 use store_client::StoreClient;
 use testkit::{TempDir, wait_until};
 use trust::{Key, Keyring, Secret};
+use types::host::{Capacity, HostState};
 use types::route::Route;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
@@ -70,6 +73,8 @@ impl World {
         });
         let [http_port, https_port] = world.router();
         world.https_port = https_port;
+        let run_dir = world.dir.path().to_owned();
+        world.daemon("h1", move |revision| apply_on_host(&run_dir, revision, Applied::default));
         let key = Secret::new().unwrap();
         world.write("own.pem", &key.self_signed(&["127.0.0.1"], os::clock::wall(), 10 * LIMIT).unwrap());
         world.write("own.key", &key.pem());
@@ -121,6 +126,23 @@ impl World {
         let told =
             wait_until("a router", LIMIT, || api.call(&status, &[], &()).ok().filter(|it| it["status"] == "healthy"));
         [0, 1].map(|at| told["listen"][at].as_str().unwrap().parse::<SocketAddr>().unwrap().port())
+    }
+
+    /// Add a host whose daemon responds to the barrier with `apply`.
+    pub(crate) fn daemon(&mut self, name: &str, apply: impl Fn(u64) -> Applied + Send + Sync + 'static) {
+        let host = json!({"id": name, "state": HostState::Up, "capacity": Capacity::default()});
+        HOSTS.put(&self.store, &[name], &serde_json::from_value(host).unwrap(), None).unwrap();
+        PRESENCE.put(&self.store, &[name], &serde_json::from_value(json!({ "host": name })).unwrap(), None).unwrap();
+        let socket = paths::host_socket_of(self.dir.path(), &name.parse().unwrap());
+        fs::create_dir_all(socket.parent().unwrap()).unwrap();
+        let service = Service::new(Arc::new(())).on(&APPLY, move |(), _, revision| Ok(apply(revision)));
+        let shutdown = Shutdown::new();
+        let listening = service.listen(&socket, &shutdown).unwrap();
+        self.thread(move |until| {
+            until.wait();
+            shutdown.ask();
+            listening.finish();
+        });
     }
 
     fn thread(&mut self, body: impl FnOnce(&Shutdown) + Send + 'static) -> Shutdown {
@@ -218,6 +240,7 @@ impl World {
         let options = acme::Options {
             store: self.store.clone(),
             host: name.parse().unwrap(),
+            run_dir: self.dir.path().into(),
             seals: Box::new(self.keys.clone()),
             dns_hook: self.dir.path().join(name),
         };
