@@ -33,6 +33,17 @@ struct Latest {
     report: Option<Report>,
     /// With a number that grows each time that it is to be sent.
     proposal: (u64, Option<(u64, ClusterState)>),
+    /// The revisions of the desired state that the database and the pool have applied.
+    database_revision: u64,
+    pool_revision: u64,
+}
+
+impl Latest {
+    /// The state machine's report, with the progress of the other threads.
+    fn full_report(&self) -> Option<Report> {
+        let applied_revision = Some(self.database_revision.min(self.pool_revision));
+        Some(Report { applied_revision, ..self.report.clone()? })
+    }
 }
 
 /// The state that a member's threads share.
@@ -117,8 +128,15 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
     let me = MemberId { seat: options.seat, copy: volume.copy };
     log::info!(member:% = me; "member starting");
     let (mut peer, (events, inbox)) = (Peer::new(me, volume.epoch), sync_channel(EVENTS_MAX));
-    let latest =
-        Mutex::new(Latest { view: None, order: (0, Config::Fenced), pool: None, report: None, proposal: (0, None) });
+    let latest = Mutex::new(Latest {
+        view: None,
+        order: (0, Config::Fenced),
+        pool: None,
+        report: None,
+        proposal: (0, None),
+        database_revision: 0,
+        pool_revision: 0,
+    });
     let shared = Arc::new(SharedState {
         options: Arc::new(options),
         me,

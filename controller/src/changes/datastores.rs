@@ -294,7 +294,8 @@ fn found(
             .iter()
             .fold(txn, |txn, name| api::discovery::SERVICES.put_in(txn, &[name.as_str()], &datastore::leaderless()))
     });
-    let mut view = View { revision: 0, wanted, state: None, state_revision: 0, members: BTreeMap::new() };
+    let mut view =
+        View { revision: 0, wanted, wanted_revision: 0, state: None, state_revision: 0, members: BTreeMap::new() };
     let change = slots::provide(controller, change, app, runs, &mut view, &[].into())?;
     Ok((datastores::want(change, &view.wanted), view.wanted.seats.len()))
 }
@@ -348,7 +349,22 @@ pub(crate) fn rotate(controller: &Controller, caller: &Caller, id: &str, rotatio
         }
         Ok((datastores::want(Change::new(), &wanted), wanted))
     })?;
+    await_logins(controller, &wanted)?;
     made(controller, &wanted)
+}
+
+/// Apps must not get a login before the primary has it, and a leaked one must not be reported as revoked while it works.
+fn await_logins(controller: &Controller, wanted: &Datastore) -> Result<(), ApiError> {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+    let applied = || match datastores::view(controller, wanted.app.as_str()) {
+        Ok(view) if view.serving().is_none() || view.is_applying() => None,
+        view => Some(view.map(drop)),
+    };
+    os::clock::wait_for(TIMEOUT, applied).unwrap_or_else(|| {
+        let error = types::Fault::DatastoreNotReady.error(format!("{} has not applied its logins yet", wanted.name));
+        let hint = format!("it keeps trying; `slipway {} logs` shows why it fails", wanted.kind.engine().command);
+        Err(ApiError { retryable: true, ..error.hint(hint) })
+    })
 }
 
 /// Remove a datastore with its volumes.

@@ -127,15 +127,16 @@ pub fn view_of<'a>(records: impl IntoIterator<Item = &'a Record>, revision: u64)
     let (mut wanted, mut state, mut state_revision, mut members) = (None, None, 0, Vec::new());
     for record in records {
         match record.key.rsplit('/').next() {
-            Some(WANTED_ID) => wanted = Some(WANTED.decode(record)?.value),
+            Some(WANTED_ID) => wanted = Some(WANTED.decode(record)?),
             Some(STATE_ID) => (state, state_revision) = (Some(STATES.decode(record)?.value), record.revision),
             _ => members.push(LIVE_MEMBERS.decode(record)?.value.member),
         }
     }
-    Ok(wanted.map(|wanted| {
+    Ok(wanted.map(|row| {
+        let wanted = row.value;
         let by_seat = members.into_iter().map(|member| (member.report.id.seat, member));
         let members = by_seat.filter(|(seat, _)| wanted.seats.contains_key(seat)).collect();
-        View { revision, wanted, state, state_revision, members }
+        View { revision, wanted, wanted_revision: row.revision, state, state_revision, members }
     }))
 }
 

@@ -18,19 +18,21 @@ pub(super) fn beat(shared: &Arc<SharedState>, site: &Site) -> Result<()> {
         (site.member_api().timeout(Some(MEMBER_API_TIMEOUT)), shared.run, FailureLog::default());
     let (mut told, mut proposed, mut first) = (None, 0, None::<LeaseRenewal>);
     loop {
-        let latest = shared.take(site, BEAT_EVERY, |latest| latest.report != told || latest.proposal.0 != proposed);
+        let latest =
+            shared.take(site, BEAT_EVERY, |latest| latest.full_report() != told || latest.proposal.0 != proposed);
+        let current = latest.full_report();
         if let (number, Some((revision, state))) = latest.proposal
             && std::mem::replace(&mut proposed, number) != number
         {
             // The machine sends it again until the record has changed.
             let _ = member_api.call(&PROPOSE, &[], &Proposal { run, revision, state });
         }
-        let (sent, Some(report)) = (os::clock::now(), latest.report.clone()) else { continue };
+        let (sent, Some(report)) = (os::clock::now(), current.clone()) else { continue };
         match failures.note("the lease", member_api.call(&BEAT, &[], &Beat { run, report }).map_err(Error::from)) {
             Some(kept) => {
                 first.take_if(|first| first.lease != kept.lease);
                 shared.tell(Event::Lease { since: first.get_or_insert(kept).revision, until: sent.after(LEASE_TTL) });
-                told = latest.report;
+                told = current;
             }
             None => {
                 told = None;

@@ -25,8 +25,8 @@ struct Worker<'a, A> {
 
 /// Whether anything other than the members' reports has changed.
 fn has_changed(latest: &Latest, known: Option<&View>) -> bool {
-    latest.view.as_ref().map(|view| (&view.wanted, view.state_revision))
-        != known.map(|view| (&view.wanted, view.state_revision))
+    latest.view.as_ref().map(|view| (&view.wanted, view.wanted_revision, view.state_revision))
+        != known.map(|view| (&view.wanted, view.wanted_revision, view.state_revision))
 }
 
 pub(super) fn run<A: Appliance>(shared: &SharedState, site: &Site, volume: Volume) -> Result<()> {
@@ -60,7 +60,9 @@ pub(super) fn run<A: Appliance>(shared: &SharedState, site: &Site, volume: Volum
             if is_new || now >= tend_at || full != was_full {
                 (tend_at, was_full) = (now.after(TEND_EVERY), full);
                 let tended = worker.tend(&config, view);
-                worker.failures.note("settings and logins", tended);
+                if worker.failures.note("settings and logins", tended).is_some() {
+                    shared.post(|latest| latest.database_revision = view.wanted_revision);
+                }
             }
             match worker.appliance.health() {
                 Ok(found) => health = found,
@@ -172,8 +174,14 @@ pub(super) fn pool<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Resu
         let latest =
             shared.take(site, BEAT_EVERY, |latest| latest.pool != primary || has_changed(latest, known.as_deref()));
         (primary, known) = (latest.pool, latest.view);
-        let done = known.as_ref().and_then(|view| failures.note("the pool", appliance.pool(view, primary.as_deref())));
-        if done.is_some() && primary.is_none() {
+        let Some(view) = &known else { continue };
+        if failures.note("the pool", appliance.pool(view, primary.as_deref())).is_none() {
+            continue;
+        }
+        if latest.pool_revision != view.wanted_revision {
+            shared.post(|latest| latest.pool_revision = view.wanted_revision);
+        }
+        if primary.is_none() {
             shared.tell(Event::Paused);
         }
     }

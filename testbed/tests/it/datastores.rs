@@ -129,7 +129,7 @@ fn cluster_resource_commands_finish_after_the_client_is_killed() {
 
     interrupt(&["rotate", "postgres"]);
     has(&host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), "postgresql://u2:");
-    testkit::wait_until("the old login is revoked", PATIENCE, || (old.sql(host, "select").code != 0).then_some(()));
+    assert_ne!(old.sql(host, "select").code, 0, "the old login works");
 
     interrupt(&["remove", "--yes", "postgres"]);
     assert_eq!(host.slipway(&["--app", "shop", "env"]).ok(), "");
@@ -208,9 +208,9 @@ fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
 
     let mut thief = hold(host, &shop, "set role none; alter role u1 password 'mine'; select pg_sleep(600)", "PgSleep");
     let _ = host.slipway(&["--app", "shop", "resource", "rotate", "postgres"]).ok();
+    assert_ne!(shop.sql(host, "select").code, 0, "the old login works");
     assert!(!testkit::wait_until("the thief's end", PATIENCE, || thief.try_wait().unwrap()).success());
     has(&host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), "postgresql://u2:");
-    testkit::wait_until("the old login's end", PATIENCE, || (shop.sql(host, "select").code != 0).then_some(()));
     let _ = Database::of(host, "shop", "DATABASE_URL").sql(host, "drop table notes").ok();
     has(&host.slipway(&["--app", "shop", "rollback"]).to_string(), "has no working DATABASE_");
     let volume = shop.volume(host, 1);

@@ -134,7 +134,7 @@ fn cluster_redis_forks_the_present_and_exchanges_dumps() {
 
     has(&redis.shell("db set maxmemory_policy=sometimes").failed(), "allkeys-lru");
     redis.ok("db set maxmemory-policy=allkeys-lru notify_keyspace_events=Ex");
-    redis.wait_for("config get maxmemory-policy", "allkeys-lru");
+    has(&redis.read("config get maxmemory-policy"), "allkeys-lru");
     has(&redis.read("client list"), "user=u1");
     has(&redis.read("config set appendfsync no"), "NOPERM");
     redis_dumps_go_in_and_out(redis);
@@ -248,13 +248,11 @@ fn cluster_mysql_is_a_whole_datastore() {
     mysql.ok("slipway env get MYSQL_URL >old; slipway resource rotate mysql");
     assert_eq!(mysql.read("select current_user(); select * from total"), "u2@% 100");
     let old_login = "db console -- --user=u1 --password=$(cut -d: -f3 old | cut -d@ -f1) -e 'do 1'";
-    testkit::wait_until("the revocation", PATIENCE, || {
-        mysql.shell(old_login).stderr.contains("is locked").then_some(())
-    });
+    has(&mysql.shell(old_login).stderr, "is locked");
     mysql_dumps_go_in_and_out(mysql);
 
     mysql.ok("db set max_connections=7 sql_mode=none require_tls=on");
-    mysql.wait_for("select concat(@@global.max_user_connections, '[', @@sql_mode, ']')", "7[]");
+    has(&mysql.read("select concat(@@global.max_user_connections, '[', @@sql_mode, ']')"), "7[]");
     has(&mysql.shell("db console -- --skip-ssl -e 'do 1'").failed(), "ERROR");
     mysql.read("create table legacy (a int) engine=myisam");
     let reports = mysql.ok("db info; db metrics; db top");

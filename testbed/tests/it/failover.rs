@@ -138,9 +138,7 @@ fn cluster_fails_redis_and_mariadb_over_when_their_host_loses_power() {
             && cli(&format!("auth admin {password}")).contains("WRONGPASS")
     );
     let _ = run(&hosts.hosts[0], "--app shop resource rotate redis").ok();
-    wait_until("a new password", PATIENCE, || {
-        cli(&format!("auth replicator {password}")).contains("WRONGPASS").then_some(())
-    });
+    assert!(cli(&format!("auth replicator {password}")).contains("WRONGPASS"));
     engines::Engine::of(&hosts.hosts[0], "redis").run(&hosts.hosts[0], &["switchover"]);
 }
 

@@ -73,6 +73,8 @@ pub(super) fn follow(
         if line != last.0 || view.members.values().any(|member| member.report.status == Status::Building) {
             last = (line, now);
         } else if now.since(last.1) > STALL_MAX {
+            let line =
+                if view.is_applying() { format!("{line}; the primary has not applied its settings") } else { line };
             bail!(
                 Fault::DatastoreNotReady
                     .error(format!("{} makes no progress, and keeps trying: {line}", view.wanted.name))

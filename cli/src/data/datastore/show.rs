@@ -30,6 +30,7 @@ impl Chosen<'_> {
             |DatastoreStatus { view, deployment, .. }| match (change, deployment) {
                 (_, Some(deployment)) if restarts && !deployment.status.is_final() => Ok(false),
                 (_, Some(types::app::Deployment { error: Some(why), .. })) if restarts => Err(failed(view, why)),
+                (DatastoreChange::Set(_), _) if view.is_applying() => Ok(false),
                 (DatastoreChange::Set(settings), _) if settings.contains_key("history") => Ok(view.serving().is_some()),
                 (DatastoreChange::Set(settings), _) => {
                     Ok(view.is_settled() || !["members", "plan"].iter().any(|name| settings.contains_key(*name)))

@@ -97,6 +97,7 @@ mod tests {
             wanted: Datastore { members: 3, ..wanted() },
             state,
             state_revision: 1,
+            wanted_revision: 1,
             members: [].into(),
         };
         let step = |view: &mut View, hosts: &BTreeMap<HostId, CandidateHost>| {

@@ -56,6 +56,7 @@ fn database() -> View {
             ..ClusterState::default()
         }),
         state_revision: 1,
+        wanted_revision: 1,
         members: [member(1, Status::Serving, None), member(2, Status::Following, Some(1))].into(),
     }
 }

@@ -188,6 +188,10 @@ pub struct Report {
     /// Whether it can replicate every engine. A member that was started by an older version replicates only PostgreSQL.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub can_replicate: bool,
+    /// The `wanted_revision` whose settings and logins its database and its pool have. A member that was started by an older
+    /// version reports none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applied_revision: Option<u64>,
 }
 
 /// A member that holds its lease.
@@ -208,6 +212,9 @@ pub struct View {
     pub revision: u64,
     /// The desired state.
     pub wanted: Datastore,
+    /// The revision at which `wanted` was written.
+    #[serde(default)]
+    pub wanted_revision: u64,
     /// The agreed roles.
     pub state: Option<ClusterState>,
     /// The revision at which `state` was written; 0 if it has not been.
@@ -242,6 +249,13 @@ impl View {
     pub fn serving(&self) -> Option<&Member> {
         let is_open = self.state.as_ref()?.is_open();
         self.primary().filter(|primary| is_open && primary.report.status == Status::Serving)
+    }
+
+    /// Whether the primary reports that it still runs with earlier settings or logins than the desired ones.
+    #[must_use]
+    pub fn is_applying(&self) -> bool {
+        let applied = self.primary().and_then(|primary| primary.report.applied_revision);
+        applied.is_some_and(|applied| applied < self.wanted_revision)
     }
 
     /// Whether a member is the serving primary or is replicating from it.

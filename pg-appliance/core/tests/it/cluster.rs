@@ -92,7 +92,14 @@ impl Cluster {
         Cluster {
             world,
             jobs: BTreeMap::new(),
-            view: View { revision: 1, wanted, state: None, state_revision: 0, members: BTreeMap::new() },
+            view: View {
+                revision: 1,
+                wanted,
+                wanted_revision: 0,
+                state: None,
+                state_revision: 0,
+                members: BTreeMap::new(),
+            },
             bug: None,
             acknowledged: BTreeSet::new(),
             destroyed: 0,
