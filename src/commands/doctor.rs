@@ -188,7 +188,10 @@ fn cluster(config: &Config, seen: &mut Seen) {
         Ok(cluster) => seen.cluster = Some(cluster),
         Err(error) => seen.cluster_error = Some(format!("{error:#}")),
     }
-    seen.router = Some(router(config.http_port));
+    seen.router = router(config.http_port);
+    if seen.router.is_none() {
+        seen.unknown.push(("this host's router", format!("no response within {} s", ANSWER_MAX.as_secs())));
+    }
     if let Some(cluster) = seen.cluster.as_ref().filter(|cluster| cluster.store.leader.is_some()) {
         let responding: Vec<HostId> =
             cluster.hosts.iter().filter(|host| host.status.is_some()).map(|host| host.id.clone()).collect();
@@ -203,8 +206,8 @@ fn cluster(config: &Config, seen: &mut Seen) {
     }
 }
 
-/// Requests a nonexistent app from the router, which marks its own error responses with a header.
-fn router(port: u16) -> Result<(), String> {
+/// Requests a nonexistent app from the router, which marks its own error responses with a header. `None` is a timeout.
+fn router(port: u16) -> Option<Result<(), String>> {
     let answer = || -> std::io::Result<String> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let mut stream = TcpStream::connect_timeout(&address, ANSWER_MAX)?;
@@ -215,12 +218,10 @@ fn router(port: u16) -> Result<(), String> {
         Ok(String::from_utf8_lossy(&head[..got]).to_ascii_lowercase())
     };
     match answer() {
-        Ok(head) if head.contains("x-slipway-error") => Ok(()),
-        Ok(_) => Err(format!("something else answers on port {port}")),
-        Err(error) if error.kind() == ErrorKind::WouldBlock => {
-            Err(format!("no answer within {} s", ANSWER_MAX.as_secs()))
-        }
-        Err(error) => Err(error.to_string()),
+        Ok(head) if head.contains("x-slipway-error") => Some(Ok(())),
+        Ok(_) => Some(Err(format!("something else answers on port {port}"))),
+        Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => None,
+        Err(error) => Some(Err(error.to_string())),
     }
 }
 

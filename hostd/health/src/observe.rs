@@ -102,8 +102,13 @@ fn objects(
     let hosts = Vec::from_iter(cluster.hosts.iter().filter_map(|host| Some(&host.status.as_ref()?.host)));
     let controller = Client::service(run_dir, api::controller::SERVICE).timeout(Some(ANSWER_MAX));
     let alerts = gaps.allow(&["alert/"], api::alerts::failing(store))?.into_iter();
+    let mut present = BTreeSet::new();
+    if hosts.len() < cluster.hosts.len() {
+        present.extend(gaps.allow(&["host/"], api::cell::PRESENCE.select(store, |row| Some(row.value.host)))?);
+    }
     Ok(Objects {
         read_ms,
+        present,
         apps: gaps.allow(OF_APPS, apps(store, tables, &formations, &routes, &deploying))?,
         controller_error: controller.call(&api::controller::PING, &[], &()).err().map(|error| error.to_string()),
         // A daemon of an earlier version does not let the controller read these rows.

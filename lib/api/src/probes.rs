@@ -28,6 +28,18 @@ pub struct HostProbes {
     pub public_ports: Option<Probe>,
 }
 
+/// The name of the only result of a host that has not run its probes.
+pub const SETUP: &str = "setup";
+
+impl HostProbes {
+    /// The cause, if the host gave no results. The state of its network is then unknown.
+    #[must_use]
+    pub fn not_run(&self) -> Option<&str> {
+        let setup = self.probes.iter().find(|probe| probe.name == SETUP && probe.outcome == ProbeOutcome::Skipped);
+        setup.map(|probe| probe.detail.as_str())
+    }
+}
+
 /// Run the probes on these hosts at once, and test `public_ports` if there are any. A host that cannot run them is reported as skipped.
 #[must_use]
 pub fn run(run_dir: &Path, hosts: &[HostId], public_ports: &[u16]) -> Vec<HostProbes> {
@@ -47,7 +59,7 @@ pub fn run(run_dir: &Path, hosts: &[HostId], public_ports: &[u16]) -> Vec<HostPr
     });
     let skipped = |error| {
         let detail = format!("the host did not run the probes: {error}");
-        vec![Probe { name: "setup".to_owned(), outcome: ProbeOutcome::Skipped, detail, commands: Vec::new() }]
+        vec![Probe { name: SETUP.to_owned(), outcome: ProbeOutcome::Skipped, detail, commands: Vec::new() }]
     };
     let of_host = |(host, answer): (HostId, Result<Vec<Probe>, _>)| {
         let mut probes = answer.unwrap_or_else(skipped);

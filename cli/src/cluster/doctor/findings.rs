@@ -106,8 +106,13 @@ struct ConditionFields {
 impl From<Condition> for Finding {
     fn from(Condition { id, code, subject, severity, since_ms, evidence, next }: Condition) -> Finding {
         let general = found(code, evidence);
+        let weight = match (code, severity) {
+            (Fault::CheckUnknown, _) => Weight::Unknown,
+            (_, Severity::Info) => Weight::Note,
+            _ => Weight::Wrong,
+        };
         Finding {
-            weight: if severity == Severity::Info { Weight::Note } else { Weight::Wrong },
+            weight,
             todo: if general.todo.first() == Some(&next) { general.todo.clone() } else { vec![next] },
             condition: Some(ConditionFields { id, subject, severity, since_ms }),
             ..general
@@ -118,6 +123,11 @@ impl From<Condition> for Finding {
 fn found(code: Fault, what: impl Into<String>) -> Finding {
     let todo = code.entry().todo.iter().map(|todo| (*todo).to_owned()).collect();
     Finding { code, weight: Weight::Wrong, what: what.into(), todo, commands: Vec::new(), condition: None }
+}
+
+fn unknown(subject: &str, cause: &str) -> Finding {
+    let what = format!("the state of {subject} is unknown: {cause}");
+    Finding { weight: Weight::Unknown, ..found(Fault::CheckUnknown, what) }
 }
 
 fn probes(seen: &Seen, outcome: ProbeOutcome) -> impl Iterator<Item = (&HostId, &Probe)> {
@@ -137,6 +147,11 @@ fn of_probes(seen: &Seen) -> Vec<Finding> {
             finding.todo.extend(finding.commands.iter().cloned());
         }
         all.push(finding);
+    }
+    for host in &seen.probes {
+        if let Some(cause) = host.not_run() {
+            all.push(unknown(&format!("the network of jobs on {}", host.host), cause));
+        }
     }
     for (host, probe) in public_ports(seen).filter(|(_, probe)| probe.outcome == ProbeOutcome::Failed) {
         let mut finding = found(Fault::PublicPortClosed, format!("{host}: {}", probe.detail));
@@ -174,7 +189,9 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
     }
     let mut conditions = seen.cluster.as_ref().map(health::conditions_of).unwrap_or_default();
     // The probes that have just run are newer than the periodic ones, and have the commands that fix them.
-    conditions.retain(|condition| condition.code != Fault::JobNetworkBlocked || seen.probes.is_empty());
+    if !seen.probes.is_empty() && seen.probes.iter().all(|host| host.not_run().is_none()) {
+        conditions.retain(|condition| condition.code != Fault::JobNetworkBlocked);
+    }
     if conditions.iter().any(|condition| matches!(condition.code, Fault::DiskLow | Fault::DiskFull)) {
         all.retain(|finding| finding.code != Fault::DiskLow);
     }
@@ -211,10 +228,7 @@ pub(super) fn judge(seen: &Seen) -> Vec<Finding> {
         let weight = if problem.code == Fault::DomainAtOneHost { Weight::Note } else { Weight::Wrong };
         all.push(Finding { weight, ..found(problem.code, &problem.message) });
     }
-    for (subject, cause) in &seen.unknown {
-        let what = format!("the state of {subject} is unknown: {cause}");
-        all.push(Finding { weight: Weight::Unknown, ..found(Fault::CheckUnknown, what) });
-    }
+    all.extend(seen.unknown.iter().map(|(subject, cause)| unknown(subject, cause)));
     for warning in &seen.loss_warnings {
         all.push(Finding {
             weight: Weight::Note,

@@ -26,10 +26,7 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
     for host in &seen.cluster.hosts {
         let id = &host.id;
         let Some(status) = &host.status else {
-            let found = of_host(id, "absent", Fault::HostAbsent, Critical, &format!("{id} does not answer"));
-            report.add(found.next(format!(
-                "power it on and run `slipway host start` there; to remove it permanently, run `slipway host remove {id}`"
-            )));
+            report.add(silent_host(seen, id));
             report.skip(format!("host/{id}/"));
             report.skip(format!("router/{id}"));
             continue;
@@ -47,6 +44,18 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
     encryption(seen, report);
     probes(seen, report);
     platform(seen, report);
+}
+
+/// A timeout alone does not show that a host is down, and removing one that runs would lose its volumes.
+fn silent_host(seen: &Observation, id: &HostId) -> Found {
+    if seen.objects.as_ref().is_some_and(|objects| objects.present.contains(id)) {
+        let evidence = format!("the state of {id} is unknown: it does not answer, but its lease has not expired");
+        let found = of_host(id, "absent", Fault::CheckUnknown, Severity::Warning, &evidence);
+        return found.next(format!("it may be busy or restarting; if this lasts, run `slipway doctor` on {id}"));
+    }
+    of_host(id, "absent", Fault::HostAbsent, Critical, &format!("{id} does not answer")).next(format!(
+        "power it on and run `slipway host start` there; to remove it permanently, run `slipway host remove {id}`"
+    ))
 }
 
 fn of_host(host: &HostId, check: &str, code: Fault, severity: Severity, evidence: &str) -> Found {
@@ -190,6 +199,9 @@ fn encryption(seen: &Observation, report: &mut Report) {
 fn probes(seen: &Observation, report: &mut Report) {
     let Some(hosts) = &seen.probes else { return report.skip(NETWORK) };
     for host in hosts {
+        if host.not_run().is_some() {
+            report.skip(NETWORK);
+        }
         for probe in host.probes.iter().filter(|probe| probe.outcome == ProbeOutcome::Failed) {
             let found =
                 of_cluster(NETWORK, Fault::JobNetworkBlocked, Critical, &format!("{}: {}", host.host, probe.detail));

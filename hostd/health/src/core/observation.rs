@@ -81,6 +81,8 @@ pub struct Objects {
     pub read_ms: u64,
     /// The apps that exist. Anything that refers to another app is in the trash.
     pub apps: BTreeMap<AppId, AppState>,
+    /// The hosts that hold their lease. They are read only if a host does not respond.
+    pub present: BTreeSet<HostId>,
     /// The reason why the controller does not respond.
     pub controller_error: Option<String>,
     /// Responding hosts that should have a router, and have none that reports to the store.

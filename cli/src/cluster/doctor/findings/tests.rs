@@ -84,7 +84,7 @@ fn doctor_finds_each_trouble_by_its_code() {
         (Fault::PortInUse, Seen { taken: vec![(80, "nginx (pid 7)".to_owned())], ..well() }),
         (Fault::CertificateExpired, Seen { certificate_days: Some(30), ..well() }),
         (Fault::StoreUnavailable, Seen { cluster: None, cluster_error: Some("timeout".to_owned()), ..well() }),
-        (Fault::RouterSilent, Seen { router: Some(Err("no answer within 2 s".to_owned())), ..well() }),
+        (Fault::RouterSilent, Seen { router: Some(Err("connection refused".to_owned())), ..well() }),
         (Fault::RouterBehind, Seen { routers_behind: vec!["one-abc".to_owned()], ..well() }),
         (Fault::DomainNotResolved, Seen { domain: Some(("example.com".to_owned(), Err("no".to_owned()))), ..well() }),
         (Fault::TaskFailing, Seen { cluster: with(Fault::TaskFailing), ..well() }),
@@ -136,4 +136,19 @@ fn failed_probes_are_findings_with_their_commands_once_and_skipped_ones_are_not(
     let found: Vec<_> = judge(&seen).into_iter().map(|finding| (finding.code, finding.commands.len())).collect();
     assert_eq!(found, [(Fault::JobNetworkBlocked, 1), (Fault::JobNetworkBlocked, 0)]);
     assert_eq!(skipped(&seen), ["one: outbound: why"]);
+}
+
+#[test]
+fn probes_that_time_out_are_unknown_and_leave_a_known_problem_standing() {
+    let findings = |outcome| {
+        let probe = Probe { name: api::probes::SETUP.to_owned(), outcome, detail: String::new(), commands: Vec::new() };
+        let mut seen = well();
+        seen.probes = vec![HostProbes { host: HostId::parse("one").unwrap(), probes: vec![probe], public_ports: None }];
+        seen.cluster.as_mut().unwrap().conditions = Some(vec![condition(Fault::JobNetworkBlocked, Severity::Critical)]);
+        Vec::from_iter(judge(&seen).iter().map(|finding| (finding.code, finding.weight)))
+    };
+    assert_eq!(findings(ProbeOutcome::Passed), []);
+    let expected = [(Fault::JobNetworkBlocked, Weight::Wrong), (Fault::CheckUnknown, Weight::Unknown)];
+    assert_eq!(findings(ProbeOutcome::Skipped), expected);
+    assert_eq!(Finding::from(condition(Fault::CheckUnknown, Severity::Warning)).weight, Weight::Unknown);
 }

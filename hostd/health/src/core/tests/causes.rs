@@ -136,3 +136,19 @@ fn unreadable_record_stops_only_its_own_checks() {
     assert!(!report.has_checked("task/a/b") && report.has_checked("sink/a"));
     assert_eq!(alerting(|other| *other = seen), [Fault::HealthIncomplete]);
 }
+
+#[test]
+fn timeout_neither_makes_a_host_down_nor_its_network_fine() {
+    let codes = alerting(|seen| {
+        seen.cluster.hosts[1].status = None;
+        objects(seen).present = [id("two")].into();
+    });
+    assert_eq!(codes, [Fault::CheckUnknown]);
+
+    let mut seen = healthy();
+    fail_probe(&mut seen, "one");
+    seen.probes.as_mut().unwrap()[0].probes[0].outcome = ProbeOutcome::Skipped;
+    assert!(check(&seen).has_checked("network"));
+    seen.probes.as_mut().unwrap()[0].probes[0].name = api::probes::SETUP.to_owned();
+    assert!(!check(&seen).has_checked("network"));
+}
