@@ -87,23 +87,31 @@ fn runs_this_binary(pid: u32) -> bool {
 
 /// Restarts the daemon with this binary, as after an upgrade. Jobs keep running under their shims.
 pub(crate) fn restart(config: &Config) -> Result<()> {
-    let Some(old) = query_status(config) else { return start(config, false) };
+    // The lock shows a daemon that is too busy to respond, or frozen.
+    if !datadir::is_locked(config) {
+        return start(config, false);
+    }
     let began = os::clock::now();
     if !unit::is_used() {
-        let pid = Pid::from_raw(old.pid.cast_signed());
         unit::prepare_restart(config);
-        kill(pid, Signal::SIGTERM).context("stop the daemon")?;
-        if os::clock::wait_for(START_TIMEOUT, || (!datadir::is_locked(config)).then_some(())).is_none() {
-            bail!(Fault::Timeout.error(format!(
-                "the daemon (pid {}) has not exited; its log: {}",
-                old.pid,
-                log_file(config).display()
-            )));
-        }
+        stop_for_restart(config)?;
     }
     let status = bring_up(config)?;
     let took = term::duration(os::clock::now().since(began));
     term::note(&format!("host {} restarted in {took} (pid {}); its jobs kept running", status.host.id, status.pid));
+    Ok(())
+}
+
+fn stop_for_restart(config: &Config) -> Result<()> {
+    let Some(old) = query_status(config) else {
+        term::note("the daemon does not respond; it is killed unless it exits");
+        return datadir::seize(config).map(drop);
+    };
+    kill(Pid::from_raw(old.pid.cast_signed()), Signal::SIGTERM).context("stop the daemon")?;
+    if os::clock::wait_for(START_TIMEOUT, || (!datadir::is_locked(config)).then_some(())).is_none() {
+        let log = log_file(config);
+        bail!(Fault::Timeout.error(format!("the daemon (pid {}) has not exited; its log: {}", old.pid, log.display())));
+    }
     Ok(())
 }
 

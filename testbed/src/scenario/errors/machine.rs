@@ -197,7 +197,8 @@ fn frozen_daemon(cluster: &Cluster, report: &mut Report) {
     let pid = cluster.daemon_pid().unwrap().to_string();
     let _ = cluster.inside("kill", &["-STOP", &pid]).ok();
     let doctor = cluster.slipway(&["doctor"]);
-    let _ = cluster.inside("kill", &["-CONT", &pid]).ok();
+    let restart = cluster.slipway(&["host", "restart"]);
+    assert!(restart.code == 0 && cluster.daemon_pid().unwrap().to_string() != pid, "{restart}");
     cluster.wake();
     assert!(doctor.code == 1 && !doctor.stdout.contains("(host_not_running)"), "{doctor}");
     report.by(Fault::CheckUnknown, "a daemon that does not respond", &doctor);
