@@ -101,7 +101,7 @@ pub(crate) fn reports(agent: &Agent) -> Vec<StandbyReport> {
 pub(crate) fn start(agent: &Agent) -> io::Result<()> {
     let options = &agent.shared.options;
     let (sender, inbox) = sync_channel(16);
-    let mut watch = STANDBYS.watch(&options.store, &[], &options.shutdown);
+    let mut watch = STANDBYS.watch(&options.store, &[], &options.shutdown).acknowledged("standbys").with_pending();
     os::thread::spawn("watch-standbys", move || watch.try_for_each(|event| sender.send(event).map_err(drop)))?;
     let agent = agent.clone();
     let body = move || {
@@ -109,10 +109,15 @@ pub(crate) fn start(agent: &Agent) -> io::Result<()> {
         let mut helpers: [Option<std::thread::JoinHandle<()>>; 2] = [None, None];
         let mut logged = None;
         while !agent.shared.options.shutdown.asked() {
+            // Held for one pass. A volume that cannot be given back yet must not hold up every later change.
+            let mut pending = store_client::Pending::default();
             match inbox.recv_timeout(RECONCILE_EVERY) {
-                Ok(event) => std::iter::once(event)
-                    .chain(inbox.try_iter())
-                    .for_each(|event| _ = event.apply(rows.get_or_insert_default())),
+                Ok(first) => {
+                    for (event, its_pending) in std::iter::once(first).chain(inbox.try_iter()) {
+                        event.apply(rows.get_or_insert_default());
+                        pending.merge(its_pending);
+                    }
+                }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }

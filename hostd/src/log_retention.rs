@@ -27,14 +27,23 @@ const PAUSE_FACTOR_SHORT: u32 = 50;
 /// Runs until `shutdown`.
 pub(crate) fn follow(config: &Config, store: &StoreClient, shutdown: &Shutdown) -> Result<()> {
     let (sender, changes) = sync_channel(1);
-    let events = SETTINGS.watch(store, &[], shutdown);
+    let events = SETTINGS.watch(store, &[], shutdown).acknowledged("log retention");
     os::thread::spawn("log-setting", move || {
         let mut rows = BTreeMap::new();
-        events.into_iter().try_for_each(|event| {
+        let mut sent = None;
+        for (event, pending) in events.with_pending() {
             event.apply(&mut rows);
             let stored = rows.get(RETENTION_SETTING).and_then(|row| serde_json::from_str(&row.value.value).ok());
-            sender.send(stored.unwrap_or_default()).ok()
-        })
+            let retention: LogRetention = stored.unwrap_or_default();
+            // Other settings do not wait for a pass that is running.
+            if sent == Some(retention) {
+                continue;
+            }
+            sent = Some(retention);
+            if sender.send((retention, pending)).is_err() {
+                return;
+            }
+        }
     })?;
     let logs = Logs::of(&config.data_dir);
     os::thread::spawn("log-retention", move || {
@@ -44,7 +53,11 @@ pub(crate) fn follow(config: &Config, store: &StoreClient, shutdown: &Shutdown) 
         let mut took = Duration::ZERO;
         loop {
             let is_changed = match changes.recv_timeout(CHECK_INTERVAL) {
-                Ok(new) => retention.replace(new) != Some(new),
+                Ok((new, _pending)) => {
+                    retention = Some(new);
+                    save(&logs, &new);
+                    true
+                }
                 Err(RecvTimeoutError::Timeout) => false,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
@@ -62,9 +75,16 @@ pub(crate) fn follow(config: &Config, store: &StoreClient, shutdown: &Shutdown) 
     Ok(())
 }
 
-fn pass(logs: &Logs, retention: Option<LogRetention>) {
-    if let Some(Err(error)) = retention.map(|retention| logs.set_retention(&retention)) {
+fn save(logs: &Logs, retention: &LogRetention) {
+    if let Err(error) = logs.set_retention(retention) {
         log::warn!(error:% = os::text::chain(&error); "cannot save the retention of logs");
+    }
+}
+
+fn pass(logs: &Logs, retention: Option<LogRetention>) {
+    // A full disk may have refused it before.
+    if let Some(retention) = &retention {
+        save(logs, retention);
     }
     if let Err(error) = logs.trim(&retention.unwrap_or_else(|| logs.retention()), os::clock::wall().unix_millis()) {
         log::warn!(error:% = os::text::chain(&error); "cannot delete old logs");

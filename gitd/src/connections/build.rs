@@ -178,7 +178,10 @@ impl Build {
         let goal = Goal::Deploy(Box::new(Changes { is_detached: true, ..Changes::default() }));
         let result =
             Started { session, output, lock, options: [].into(), goal, current, phases }.run(commit, Some(branch))?;
-        let Some(error) = result.error else { return Ok(Ending::Deployed) };
+        let Some(error) = result.error else {
+            api::barrier::wait(&session.context.user_controller).iter().for_each(|warning| output.warn(warning));
+            return Ok(Ending::Deployed);
+        };
         let log =
             format!("`slipway builds log {:.8} --app {}` has its output", result.build.id, session.context.app.name);
         // The record's text has no secrets.

@@ -53,9 +53,14 @@ fn drain(config: &Config) -> Result<()> {
         record.restarting |= record.state != HostState::Draining;
         record.state = HostState::Draining;
     })?;
+    // Caches of DNS expire from the moment that the name servers leave this host out.
+    let follows_hosts = api::entry::EntryStatus::read(&store).is_ok_and(|entry| entry.follows_hosts());
+    if follows_hosts {
+        cli::support::barrier::await_hosts(&store, &config.run_dir);
+    }
     let began = os::clock::now();
     let handed_over = await_jobs(&store, host, began);
-    if api::entry::EntryStatus::read(&store).is_ok_and(|entry| entry.follows_hosts()) {
+    if follows_hosts {
         term::note("waiting for visitors to turn to the other hosts");
         os::clock::pause(began.after(VISITORS_WAIT).since(os::clock::now()));
     }
