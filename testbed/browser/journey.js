@@ -119,8 +119,8 @@ run(async (browser) => {
   await type("time", time);
   await type("confirm", database);
   await page.keyboard.press("Enter");
-  await see("Restoring to", "#toast");
-  await until("the earlier row", () => sql("select note from notes") === "kept");
+  await see("Restored to", "#toast");
+  assert.equal(sql("select note from notes"), "kept");
   await see("Available");
 
   console.log("see a condition appear and clear");

@@ -1,5 +1,7 @@
 //! The actions on databases and volumes.
 
+use std::time::Duration;
+
 use api::controller::{self as endpoints, DatastoreChange, NewDatastore, NewResourceOperation, Rows, Tool};
 use api::host::{NewSnapshot, StackProgress, VolumeProgress};
 use os::clock::WallTime;
@@ -13,6 +15,10 @@ use crate::core::form::Form;
 use crate::pages::data::Database;
 use crate::reply::{Outcome, Progress};
 use crate::request::Request;
+
+/// The time for which a form follows a restore. A large database can take hours.
+const RESTORE_WAIT: Duration = Duration::from_mins(10);
+const RESTORE_POLL: Duration = Duration::from_millis(250);
 
 pub(super) fn add(request: &Request<'_>, form: &Form, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {
     request.of_app(&endpoints::APP)?;
@@ -111,7 +117,26 @@ pub(super) fn restore(
     }
     let now = os::clock::wall();
     request.api.call(&endpoints::DATASTORE_CHANGE, &database.params(), &DatastoreChange::Restore(time.to_string()))?;
-    Ok(Outcome::Done(format!("Restoring to {time}. To undo that, restore to {now}")))
+    let undo = format!("To undo that, restore to {now}");
+    progress.line(&format!("Restoring to {time}. {undo}"));
+    let deadline = os::clock::now().after(RESTORE_WAIT);
+    while os::clock::now() < deadline && progress.write("") {
+        let view = match database.status(request) {
+            Ok(status) => status.view,
+            Err(error) if error.retryable => break,
+            Err(error) => return Err(error),
+        };
+        if view.open_request().is_none() {
+            if let Some(why) = view.state.as_ref().and_then(|state| state.refusal.as_ref()) {
+                return Err(Fault::DatastoreFailed.error(format!("{}: {}", database.name(), os::text::plain(why))));
+            }
+            if view.serving().is_some() {
+                return Ok(Outcome::Done(format!("Restored to {time}. {undo}")));
+            }
+        }
+        os::clock::pause(RESTORE_POLL);
+    }
+    Ok(Outcome::Done(format!("The restore to {time} was requested, and its outcome is not known yet. {undo}")))
 }
 
 pub(super) fn snapshot(request: &Request<'_>, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {
