@@ -70,7 +70,7 @@ pub(crate) fn scale_queued(controller: &Controller, app: &str) -> Result<(), Api
     }
     let release = found.release.as_ref().map_or("", |id| id.as_str());
     let asked = &row.value.asked;
-    let error = match change(controller, By::Platform, app, release, Some(&row), |old| with(old, asked)) {
+    let error = match change(controller, By::Platform, app, release, Basis::Queued(&row), |old| with(old, asked)) {
         // It is complete when the jobs are there, as any other.
         Ok(_) => return Ok(()),
         Err(error) if error.retryable || error.code == Code::Conflict => return Err(error),
@@ -94,7 +94,36 @@ pub(crate) fn rescale(
     release: &str,
     new: &NewScale,
 ) -> Result<ScaleRequest, ApiError> {
-    change(controller, by, app, release, None, |old| with(old, new))
+    change(controller, by, app, release, Basis::Request, |old| with(old, new))
+}
+
+/// Set a count that a loop has chosen from its copy of the app, and keep the process type's idle time.
+pub(crate) fn adjust(controller: &Controller, seen: &App, kind: &ProcessType, count: u32) -> Result<(), ApiError> {
+    let mut new = NewScale { new_processes: [(kind.clone(), count)].into(), ..NewScale::default() };
+    if let Some(wake) = seen.wake.get(kind) {
+        new.wake.insert(kind.clone(), wake.idle_s);
+    }
+    let release = seen.release.as_ref().map_or("", |id| id.as_str());
+    change(controller, By::Platform, seen.id.as_str(), release, Basis::Watched(seen), |old| with(old, &new)).map(drop)
+}
+
+/// A loop's copy of an app comes from a watch. Acting on an old one would undo a command that has since stopped or scaled the app.
+pub(crate) fn check_same_scaling(seen: &App, current: &App) -> Result<(), ApiError> {
+    if seen.wake != current.wake || seen.autoscale != current.autoscale {
+        return Err(ApiError::retryable(Code::Conflict, "the app's scaling has changed"));
+    }
+    Ok(())
+}
+
+/// The origin of a change of counts.
+#[derive(Clone, Copy)]
+pub(crate) enum Basis<'a> {
+    /// A request that has just arrived.
+    Request,
+    /// A request that has waited for deployments. It keeps its id and leaves the queue.
+    Queued(&'a Row<QueuedScale>),
+    /// A loop's copy of the app.
+    Watched(&'a App),
 }
 
 fn with(old: &Counts, new: &NewScale) -> (Counts, NewScale) {
@@ -103,23 +132,25 @@ fn with(old: &Counts, new: &NewScale) -> (Counts, NewScale) {
     (counts, new.clone())
 }
 
-/// `wanted` returns the new counts and each process type's requested settings. A request that has `waited` keeps its id and leaves the
-/// queue.
+/// `wanted` returns the new counts and each process type's requested settings.
 pub(crate) fn change(
     controller: &Controller,
     by: By<'_>,
     app: &str,
     release: &str,
-    waited: Option<&Row<QueuedScale>>,
+    basis: Basis<'_>,
     wanted: impl Fn(&Counts) -> (Counts, NewScale),
 ) -> Result<ScaleRequest, ApiError> {
-    let id = waited.map_or_else(os::entropy::uuid, |row| row.value.request.id.clone());
+    let id = if let Basis::Queued(row) = basis { row.value.request.id.clone() } else { os::entropy::uuid() };
     let (request, _) = controller.writer.commit(by, || {
         let mut app = controller.app(app)?.value;
         let release = controller.release_of(&app, release)?.value;
         if matches!(by, By::Platform) && app.release.as_ref() != Some(&release.id) {
             // Whoever wakes or scales by itself may not have heard of a deployment that has just ended.
             return Err(ApiError::retryable(Code::Conflict, "the current release has changed"));
+        }
+        if let Basis::Watched(seen) = basis {
+            check_same_scaling(seen, &app)?;
         }
         let old = controller.formation(&app, &release)?.map(|row| row.value.processes).unwrap_or_default();
         let (new, said) = wanted(&old);
@@ -148,7 +179,7 @@ pub(crate) fn change(
             updated_at: now,
         };
         let mut change = build(controller, &app, &release, &request)?;
-        if let Some(row) = waited {
+        if let Basis::Queued(row) = basis {
             let key = QUEUED_SCALES.key(&[app.id.as_str()]);
             if QUEUED_SCALES.get(&controller.store, &[app.id.as_str()])?.map(|now| now.revision) != Some(row.revision) {
                 return Err(ApiError::retryable(Code::Conflict, "a newer scale request exists"));
@@ -324,4 +355,32 @@ pub(crate) fn remember(
         app.wake.insert(kind.clone(), Wake { count: now.or(before).unwrap_or(1), idle_s: *idle_s });
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::loops::garbage::tests::Fixture;
+    use crate::records::releases;
+
+    #[test]
+    fn loop_with_an_old_copy_of_an_app_does_not_undo_a_command() {
+        let fixture = Fixture::new();
+        let controller = &fixture.controller;
+        let store = &controller.store;
+        let release = json!({ "id": "r1", "app_id": "a1", "version": 1, "artifacts": [], "processes": { "web": {} } });
+        let release: Release = from_value(release).unwrap();
+        controller.writer.commit(By::Platform, || Ok((releases::add(store, Change::new(), &release)?, ()))).unwrap();
+        let current: App = from_value(json!({ "id": "a1", "name": "blog", "release": "r1" })).unwrap();
+        APPS.put(store, &["a1"], &current, None).unwrap();
+        let web: ProcessType = "web".parse().unwrap();
+        let mut old = current.clone();
+        old.wake.insert(web.clone(), types::app::Wake { count: 2, idle_s: 60 });
+
+        assert_eq!(adjust(controller, &old, &web, 0).unwrap_err().code, Code::Conflict);
+        assert_eq!(controller.app("a1").unwrap().value, current);
+        adjust(controller, &current, &web, 0).unwrap();
+    }
 }

@@ -44,7 +44,7 @@ pub(crate) fn one(controller: &Controller, call: &Call, exchange: &mut Exchange<
 /// `PUT formations`: all counts.
 pub(crate) fn set(controller: &Controller, call: &Call, new: &NewFormation) -> Result<Formation, ApiError> {
     need_awake(controller, &controller.app(call.param(0))?.value)?;
-    formations::change(controller, call.into(), call.param(0), call.param(1), None, |old| {
+    formations::change(controller, call.into(), call.param(0), call.param(1), formations::Basis::Request, |old| {
         // All of them are said anew.
         let none = old.keys().map(|kind| (kind.clone(), 0));
         let new_processes = none.chain(new.processes.clone()).into_map();

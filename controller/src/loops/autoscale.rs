@@ -5,16 +5,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::controller::NewScale;
 use api::host::{self, HostJob};
 use controller_core::autoscale::{Load, Scaler};
 use stdx::Instant;
-use stdx::IntoTree as _;
 use types::app::{App, Autoscale, Release, ScaleTarget};
 use types::{ApiError, AppId, JobId, ProcessType, ServiceName};
 
 use crate::changes;
-use crate::records::change::By;
 use crate::records::cluster::hosts;
 use crate::records::formations;
 use crate::records::state::Controller;
@@ -94,13 +91,7 @@ impl Scalers {
             let Some(load) = load else { continue };
             let scaler = self.scalers.entry((app.id.clone(), kind.clone())).or_default();
             let Some(count) = scaler.decide(now, rule, jobs, &load) else { continue };
-            let wake = app.wake.get(kind).map(|wake| (kind.clone(), wake.idle_s));
-            let new = NewScale {
-                new_processes: [(kind.clone(), count)].into(),
-                wake: wake.into_iter().into_map(),
-                ..NewScale::default()
-            };
-            changes::formations::rescale(controller, By::Platform, app.id.as_str(), release.id.as_str(), &new)?;
+            changes::formations::adjust(controller, app, kind, count)?;
             log::info!(app:% = app.name, process_type:% = kind, from = jobs, to = count; "autoscaled");
         }
         Ok(())

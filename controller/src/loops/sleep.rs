@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
-use api::controller::NewScale;
 use api::discovery::{LOADS, Load};
 use api::objects::{APPS, FORMATIONS};
 use controller_core::sleep::{Action, Rest, Seen};
 use stdx::Instant;
 use store_client::table::{Row, TableEvent};
-use types::app::{App, Release, Wake};
+use types::app::App;
 use types::{ApiError, AppId, ProcessType, ServiceName};
 
 use crate::changes;
@@ -23,7 +22,6 @@ use crate::changes::deployments::wake;
 use crate::limits::INBOX_MAX;
 use crate::loops::autoscale::Scalers;
 use crate::loops::leader::Leading;
-use crate::records::change::By;
 use crate::records::formations;
 use crate::records::state::Controller;
 use crate::records::watch::forward;
@@ -152,7 +150,7 @@ impl Sleeper {
             let seen = self.seen(&service, counts.get(kind).copied().unwrap_or(0));
             let rest = self.rests.entry((app.id.clone(), kind.clone())).or_insert_with(|| Rest::begin(now, seen));
             if let Some(turn) = rest.look(now, wake, seen) {
-                self.turn(app, &release, kind, wake, turn)?;
+                self.turn(app, kind, turn)?;
             }
         }
         Ok(())
@@ -167,14 +165,7 @@ impl Sleeper {
         })
     }
 
-    fn turn(
-        &self,
-        app: &App,
-        release: &Release,
-        kind: &ProcessType,
-        wake: &Wake,
-        turn: Action,
-    ) -> Result<(), ApiError> {
+    fn turn(&self, app: &App, kind: &ProcessType, turn: Action) -> Result<(), ApiError> {
         let count = match turn {
             Action::Wake(count) => count,
             Action::Sleep => 0,
@@ -183,12 +174,7 @@ impl Sleeper {
         if count > 0 && wake::wake(&self.controller, app, kind, count)? {
             return Ok(());
         }
-        let new = NewScale {
-            new_processes: [(kind.clone(), count)].into(),
-            wake: [(kind.clone(), wake.idle_s)].into(),
-            ..NewScale::default()
-        };
-        changes::formations::rescale(&self.controller, By::Platform, app.id.as_str(), release.id.as_str(), &new)?;
+        changes::formations::adjust(&self.controller, app, kind, count)?;
         log::info!(app:% = app.name, process_type:% = kind, count; "scaled for an incoming request or an idle timeout");
         Ok(())
     }

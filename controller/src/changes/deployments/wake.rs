@@ -4,6 +4,7 @@ use api::objects::{ACTIVE_DEPLOYMENTS, FORMATIONS};
 use types::app::App;
 use types::{ApiError, ProcessType};
 
+use crate::changes::formations::check_same_scaling;
 use crate::records::change::{By, Change};
 use crate::records::deployments::tell;
 use crate::records::formations;
@@ -16,6 +17,7 @@ pub(crate) fn wake(controller: &Controller, app: &App, kind: &ProcessType, count
         let Some(active) = ACTIVE_DEPLOYMENTS.get(&controller.store, &[app.id.as_str()])? else {
             return Ok((Change::new(), false));
         };
+        check_same_scaling(app, &controller.app(app.id.as_str())?.value)?;
         let mut deployment = controller.deployment(active.value.as_str())?.value;
         let Some(old) = deployment.old_release.clone() else { return Ok((Change::new(), true)) };
         let old = controller.release(old.as_str())?.value;
