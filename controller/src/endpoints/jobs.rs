@@ -55,7 +55,7 @@ pub(crate) fn active(controller: &Controller, call: &Call, exchange: &mut Exchan
 }
 
 pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Job, ApiError> {
-    jobs::find(controller, &controller.app(call.param(0))?.value, call.param(1))
+    jobs::find_current(controller, &controller.app(call.param(0))?.value, call.param(1))
 }
 
 pub(crate) fn stop(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {

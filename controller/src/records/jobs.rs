@@ -7,7 +7,7 @@ pub(crate) mod tasks;
 pub(crate) mod template;
 pub(crate) mod view;
 
-use api::cell::ENDED;
+use api::cell::{CLAIMS, ENDED, STATUS};
 use api::controller::{Job, LogMessage, LogStream};
 use rpc_server::serve::Call;
 use types::app::App;
@@ -71,6 +71,23 @@ pub(crate) fn find(controller: &Controller, app: &App, text: &str) -> Result<Job
         [] => Err(ApiError::not_found("job", text).hint(format!("`slipway ps -A --app {}` lists them", app.name))),
         [_, _, ..] => Err(Fault::JobAmbiguous.error(format!("{text} names {} jobs", named.len()))),
     }
+}
+
+/// The same, but a job whose end is in the store is down. A client that has seen it exit asks for the reason at once.
+pub(crate) fn find_current(controller: &Controller, app: &App, text: &str) -> Result<Job, ApiError> {
+    let store = &controller.store;
+    let job = find(controller, app, text)?;
+    let Some(host) = &job.host_id else { return Ok(job) };
+    if job.state == "down" {
+        return Ok(job);
+    }
+    let id = [host.as_str(), job.id.as_str()];
+    let has_ended = match STATUS.get(store, &id)? {
+        Some(status) => status.value.state.is_down(),
+        None => CLAIMS.get(store, &id)?.is_none(),
+    };
+    // A full store refuses the write, and the view's state is then the best there is.
+    if has_ended && view::View::settle(store).is_ok() { find(controller, app, text) } else { Ok(job) }
 }
 
 /// The host of a job that something is to be done with while it runs.

@@ -115,3 +115,13 @@ fn volume_is_in_use_as_soon_as_a_detached_job_is_accepted() {
     cli.ok("run --detached --volume notes:/notes -- true");
     has(&cli.fails("volume delete notes"), &["(volume_in_use)"]);
 }
+
+#[test]
+fn job_has_its_reason_as_soon_as_its_host_has_reported_its_end() {
+    let world = World::new();
+    world.blog(1);
+    let id = world.jobs("blog").remove(0).id;
+    host::end(&world.store, id.as_str(), 3);
+    let job = world.client.call(&endpoints::JOB, &["blog", id.as_str()], &()).unwrap();
+    assert!(job.state == "down" && job.reason.is_some(), "{job:?}");
+}

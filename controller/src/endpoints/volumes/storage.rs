@@ -24,6 +24,7 @@ use crate::limits::{COPY_QUIET_MAX, SNAPSHOTS_MAX, STORAGE_WAIT, VOLUMES_MAX};
 use crate::records::audit;
 use crate::records::change::wording::APP;
 use crate::records::cluster::hosts;
+use crate::records::jobs::view::View;
 use crate::records::protection;
 use crate::records::state::Controller;
 
@@ -304,9 +305,16 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
 
 /// Refuse a volume that a job is about to mount. The host refuses one that is in use, but may not know of that job yet.
 fn check_not_awaited(controller: &Controller, app: &App, volume: &VolumeName) -> Result<(), ApiError> {
-    let jobs = controller.view.jobs(&controller.store, &app.id)?;
-    let is_coming = |job: &&api::controller::Job| matches!(job.state.as_str(), "pending" | "starting");
-    let Some(job) = jobs.iter().filter(is_coming).find(|job| job.volumes.contains(volume)) else { return Ok(()) };
+    let coming = || -> Result<_, ApiError> {
+        let mut jobs = controller.view.jobs(&controller.store, &app.id)?.into_iter();
+        Ok(jobs.find(|job| matches!(job.state.as_str(), "pending" | "starting") && job.volumes.contains(volume)))
+    };
+    if coming()?.is_none() {
+        return Ok(());
+    }
+    // The view may still have a short job as starting, although its command has returned.
+    View::settle(&controller.store)?;
+    let Some(job) = coming()? else { return Ok(()) };
     let text = format!("volume {} is used by {} ({})", volume.within(&app.id), job.process_type, job.id);
     Err(Fault::VolumeInUse.error(text))
 }
