@@ -273,7 +273,8 @@ fn down_stops_a_service_after_the_jobs_of_its_clients_have_exited() {
         let order = Vec::from_iter(down.join().unwrap().unwrap().services.into_iter().map(|one| one.service));
         assert_eq!(order, ["web", "migrate", "db"]);
     });
-    assert!(world.jobs("shop-db").is_empty());
+    // A job that has exited is listed until the scheduler has removed its claim.
+    assert!(world.jobs("shop-db").iter().all(|job| job.state == "down"));
 }
 
 #[test]

@@ -304,12 +304,10 @@ fn deployment_is_complete_when_every_router_has_let_go_of_the_old_jobs() {
     let old = world.release("blog", &["web"], &[("BEHAVE", "linger")]);
     world.ended(&world.deploy("blog", &old).unwrap());
     let new = world.release("blog", &["web"], &[]);
+    let finish_other = world.other_deployment();
     let deployment = world.deploy("blog", &new).unwrap();
     let drained = world.draining();
-    // Another deployment goes all the way: this one had every chance to end, too.
-    world.app("other");
-    let other = world.release("other", &["web"], &[]);
-    world.ended(&world.deploy("other", &other).unwrap());
+    finish_other();
     let now = world.client.call(&endpoints::DEPLOYMENT, &[deployment.id.as_str()], &()).unwrap();
     assert_eq!(now.status, DeploymentStatus::Running);
     world.router_has_seen(drained.revision);

@@ -332,14 +332,13 @@ fn crashes_before_a_deployment_begins_are_not_its_own() {
 fn host_that_says_nothing_of_a_failed_job_holds_up_no_other_deployment() {
     let world = World::new();
     world.blog(1);
-    world.app("other");
-    let other = world.release("other", &["web"], &[]);
+    let finish_other = world.other_deployment();
     let silent = world.dir.path().join(crate::host::SILENT);
     std::fs::write(&silent, "").unwrap();
     let failing = world.deploy("blog", &world.release("blog", &["web"], &[("BEHAVE", "crash")])).unwrap();
     let goes_back = || world.now(&failing).status == DeploymentStatus::RollingBack;
     wait_until("it goes back", LIMIT, || goes_back().then_some(()));
-    assert_eq!(world.ended(&world.deploy("other", &other).unwrap()).status, DeploymentStatus::Complete);
+    finish_other();
     assert!(goes_back(), "it still waits for the job's last words");
     std::fs::remove_file(&silent).unwrap();
     let error = world.ended(&failing).error.unwrap();

@@ -260,6 +260,21 @@ impl World {
         })
     }
 
+    /// Start the deployment of another app, and return a function that lets it take its last step. When that returns, the deployer
+    /// has acted on everything before the call. A whole deployment could outlast the timeouts that a test must stay within.
+    pub(crate) fn other_deployment(&self) -> impl FnOnce() {
+        self.app("other");
+        let deployment = self.deploy("other", &self.release("other", &["web"], &[("BEHAVE", "never")])).unwrap();
+        let job = wait_until("its job", LIMIT, || self.jobs("other").into_iter().find(|job| job.host_id.is_some()));
+        wait_until("its start", LIMIT, || {
+            api::cell::STATUS.get(&self.store, &[crate::host::HOST, job.id.as_str()]).unwrap()
+        });
+        move || {
+            crate::host::say(&self.store, job.id.as_str(), types::job::JobState::Up);
+            assert_eq!(self.ended(&deployment).status, types::app::DeploymentStatus::Complete);
+        }
+    }
+
     pub(crate) fn jobs(&self, app: &str) -> Vec<Job> {
         self.client.call_query(&endpoints::JOBS, &[app], &[("ended", "no")], &()).unwrap()
     }
