@@ -95,14 +95,13 @@ const curl = (...args) => execFileSync("curl", ["-s", "--noproxy", "*", "-w", " 
 
 async function passLogin(browser, page) {
   slipway("route update site.slipway.localhost login=on login_exempt=/up --app site");
-  await until("the login", () => curl("-H", "Accept: text/html", SITE).endsWith("302"));
+  assert.match(curl("-H", "Accept: text/html", SITE), / 302$/);
   await page.goto(`${SITE}/a?b=c`);
   await press(page, "Sign in with a passkey");
   await page.waitForURL(`${SITE}/a?b=c`);
   assert.equal(await page.innerText("body"), `user ${KIM} role app-admin cookie -`);
 
   const token = newToken("probe", "app-read", "site");
-  await until("the token's row", () => curl("-H", `Authorization: Bearer ${token}`, SITE).endsWith("200"));
   for (const version of ["--http1.1", "--http2-prior-knowledge"]) {
     const forged = [version, "--path-as-is", "-H", "X-Slipway-User: root"];
     for (const path of ["/", "/up/../a", "/up/%2e%2e/a", "/up;/a", "//up"]) assert.match(curl(...forged, SITE + path), / 401$/, path);

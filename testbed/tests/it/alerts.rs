@@ -224,9 +224,7 @@ impl Site {
         assert!(self.test_error(&on_loopback).contains("connect to 127.0.0.1"));
         let _ = self.cluster.slipway(&["alert", "remove", &on_loopback]).ok();
         let _ = self.cluster.slipway(&["network", "open", &self.ports["http"].to_string(), "--for", "shop"]).ok();
-        wait_until("the opened port", LIMIT, || {
-            (self.cluster.slipway(&["alert", "test", &id]).code == 0).then_some(())
-        });
+        let _ = self.cluster.slipway(&["alert", "test", &id]).ok();
         assert_eq!(self.received("app", "Test alert for app shop").len(), 1);
     }
 }

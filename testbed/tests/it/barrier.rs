@@ -56,6 +56,33 @@ fn routers_follow(hosts: &Hosts) {
     assert_eq!(statuses(hosts, None), [404; 3]);
 }
 
+fn certificates_follow(hosts: &Hosts) {
+    const NAME: &str = "secure.example.test";
+    for verb in ["add", "update"] {
+        let [chain, key] = hosts.hosts[0].certificate(&[NAME]);
+        change(hosts, &format!("route {verb} {NAME} -c {chain} -k {key} --app shop"));
+        for host in &hosts.hosts {
+            let target = format!("::{}:", host.net.address());
+            let args =
+                ["-fsS", "--noproxy", "*", "--cacert", &chain, "--connect-to", &target, &format!("https://{NAME}")];
+            let _ = hosts.hosts[0].inside("curl", &args).ok();
+        }
+    }
+}
+
+/// The request needs the resolver and the firewall.
+fn links_follow(hosts: &Hosts) {
+    change(hosts, "create till --no-remote");
+    change(hosts, "deploy box:1 --app till");
+    let request = ["exec", "--app", "till", "web", "--", "wget", "-qO-", "http://shop-web.internal"];
+    for (verb, code) in [("add", 0), ("remove", 1)] {
+        change(hosts, &format!("link {verb} shop --app till"));
+        let output = hosts.hosts[0].slipway(&request);
+        assert_eq!(output.code, code, "link {verb}: {output}");
+    }
+    change(hosts, "delete till --yes");
+}
+
 fn firewalls_and_sinks_follow(hosts: &Hosts) {
     let count = |has: &dyn Fn(&Cluster) -> bool| hosts.hosts.iter().filter(|host| has(host)).count();
     let denies = |host: &Cluster| host.inside("nft", &["list", "ruleset"]).ok().contains("ip daddr 10.0.0.0/8 reject");
@@ -116,6 +143,8 @@ fn cluster_commands_return_when_their_change_is_in_effect_on_every_host() {
     change(&hosts, "process set web --tag keeps=shop --app shop");
     change(&hosts, "deploy box:1 --app shop");
     routers_follow(&hosts);
+    certificates_follow(&hosts);
+    links_follow(&hosts);
     firewalls_and_sinks_follow(&hosts);
     readiness_follows(&hosts);
     slow_and_lost_hosts_are_named(&mut hosts);

@@ -149,5 +149,5 @@ fn removes_a_user_after_the_loss_of_a_host(hosts: &mut Hosts) {
     let left = &hosts.hosts[1..];
     wait_until("the login on the other hosts", LIMIT, || left.iter().all(|host| status(host) == "200").then_some(()));
     let _ = slipway(&left[0], "user remove lee --yes").ok();
-    wait_until("its end", LIMIT, || left.iter().all(|host| status(host) == "401").then_some(()));
+    assert_eq!(Vec::from_iter(left.iter().map(status)), ["401"; 2]);
 }

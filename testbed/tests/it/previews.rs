@@ -84,8 +84,7 @@ fn cluster_branches_get_previews_that_leave_nothing() {
     assert!(curl("anybody:wrong").failed().contains("401"));
 
     let _ = cluster.slipway(&["route", "add", "demo.example.test", "--app", &second]).ok();
-    let status = || Some(cluster.get_host("demo.example.test").ok()?.status).filter(|status| *status != 404);
-    assert_eq!(wait_until("the route", LIMIT, status), 401);
+    assert_eq!(cluster.get_host("demo.example.test").unwrap().status, 401);
 
     // Without a password of its own, it has the parent's.
     let digest = list(&cluster, "site")[0].preview.settings.password_sha256.clone().unwrap();

@@ -48,9 +48,8 @@ fn cluster_app_that_sleeps_wakes_with_its_first_request() {
     assert_eq!(asleep(), None);
     testkit::wait_until("nobody to have asked for long enough", Duration::from_secs(120), asleep);
     let _ = app.slipway_here(&["scale", "web=0"]).ok();
-    let refused = testkit::wait_until("the router to know that it is off", Duration::from_secs(20), || {
-        cluster.get("drowsy").ok().filter(|answer| answer.status == 503)
-    });
+    let refused = cluster.get("drowsy").unwrap();
+    assert_eq!(refused.status, 503);
     assert!(refused.headers.to_lowercase().contains("x-slipway-error: no_backend"), "{}", refused.headers);
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
 }

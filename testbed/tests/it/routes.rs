@@ -11,15 +11,26 @@ use crate::{ANSWER, single_host};
 /// Answers with the name of its job.
 const SERVER: &str = "web: echo job $SLIPWAY_JOB > /tmp/index.html; exec python3 -m http.server -d /tmp $PORT\n";
 
-/// Ask this host until what curl says has `wanted` in it.
-fn curl(cluster: &Cluster, args: &[&str], wanted: &str) -> String {
+/// The response of this host, or curl's error.
+fn fetch(cluster: &Cluster, args: &[&str]) -> String {
     let args = [&["-sS", "-m", "10", "--noproxy", "*", "--connect-to", "::127.0.0.1:"], args].concat();
-    let ask = || {
-        let output = cluster.inside("curl", &args);
-        if output.code == 0 { output.ok() } else { output.failed() }
-    };
-    let said = testkit::wait_for(ANSWER, || Some(ask()).filter(|said| said.contains(wanted)));
-    said.unwrap_or_else(|| panic!("{wanted:?} is not in {}", ask()))
+    let output = cluster.inside("curl", &args);
+    if output.code == 0 { output.ok() } else { output.failed() }
+}
+
+/// Send one request, whose outcome must have `wanted` in it.
+#[track_caller]
+fn curl(cluster: &Cluster, args: &[&str], wanted: &str) -> String {
+    let outcome = fetch(cluster, args);
+    assert!(outcome.contains(wanted), "{wanted:?} is not in {outcome}");
+    outcome
+}
+
+/// The same for work that no command waits for: the start of Pebble, and its certificates.
+#[track_caller]
+fn curl_until(cluster: &Cluster, args: &[&str], wanted: &str) -> String {
+    let _ = testkit::wait_for(ANSWER, || fetch(cluster, args).contains(wanted).then_some(()));
+    curl(cluster, args, wanted)
 }
 
 #[test]
@@ -87,9 +98,7 @@ fn staples(cluster: &Cluster, chain: &str, key: &str) {
         .slipway(&["route", "update", "own.example.org", "--ocsp", &format!("{chain}.ocsp"), "--app", "routed"])
         .ok();
     let ask = ["-c", "openssl s_client -status -servername own.example.org -connect 127.0.0.1:443 </dev/null"];
-    testkit::wait_until("the staple", ANSWER, || {
-        cluster.inside("sh", &ask).ok().contains("Cert Status: unknown").then_some(())
-    });
+    assert!(cluster.inside("sh", &ask).ok().contains("Cert Status: unknown"));
 }
 
 /// From Pebble, on ports of the cluster's own network.
@@ -106,7 +115,8 @@ fn orders_certificates(cluster: &Cluster) {
     let _names = cluster.hold(&["pebble-challtestsrv", "-dns01=127.0.0.1:8053", "-defaultIPv6="]);
     let _server =
         cluster.hold(&["env", "PEBBLE_VA_NOSLEEP=1", "pebble", "-config", &config, "-dnsserver=127.0.0.1:8053"]);
-    std::fs::write(&root, curl(cluster, &["--cacert", &chain, "https://localhost:15000/roots/0"], "BEGIN")).unwrap();
+    std::fs::write(&root, curl_until(cluster, &["--cacert", &chain, "https://localhost:15000/roots/0"], "BEGIN"))
+        .unwrap();
     let slipway = |line: &str| cluster.slipway(&line.split(' ').collect::<Vec<_>>()).ok();
     slipway(&format!(
         "acme on --agree-terms --directory https://localhost:14000/dir --ca {chain} --eab-id customer --eab-key {binding}"
@@ -116,12 +126,12 @@ fn orders_certificates(cluster: &Cluster) {
         serde_json::json!({"id": "customer", "key": ""})
     );
     slipway("route add auto.example.org https_only=on --app routed");
-    curl(cluster, &["--cacert", &root, "https://auto.example.org"], "job ");
+    curl_until(cluster, &["--cacert", &root, "https://auto.example.org"], "job ");
     assert!(slipway("route show auto.example.org --app routed").contains("automatic"));
     slipway("route add *.try.example.org --app routed");
     slipway("previews on --domain try.example.org --app routed");
     let (_, preview) = push_branch(cluster, &App::again(cluster, "routed"), "new", &[]);
-    curl(cluster, &["--cacert", &root, &format!("https://{preview}.try.example.org")], "job ");
+    curl_until(cluster, &["--cacert", &root, &format!("https://{preview}.try.example.org")], "job ");
     slipway("previews off --yes --app routed");
     slipway("acme off");
 }

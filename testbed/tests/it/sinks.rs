@@ -89,10 +89,10 @@ fn cluster_logs_are_sent_elsewhere_and_wait_for_who_is_away() {
         text.lines().any(|line| line.starts_with("<14>1 ") && line.contains(" - - key number ")).then_some(())
     });
     let _ = app.slipway_here(&["route", "update", "talker.slipway.localhost", "log_json=on"]).ok();
+    for host in ["Host:stranger.example", "Host:talker.slipway.localhost"] {
+        let _ = cluster.inside("curl", &["-s", "--noproxy", "*", "-H", host, "127.0.0.1/seen"]).ok();
+    }
     wait_until("a request to arrive, as JSON", LIMIT, || {
-        for host in ["Host:stranger.example", "Host:talker.slipway.localhost"] {
-            let _ = cluster.inside("curl", &["-s", "--noproxy", "*", "-H", host, "127.0.0.1/seen"]).ok();
-        }
         taken(&cluster, "http-taken").contains(r#"\"path\":\"/seen\""#).then_some(())
     });
     assert!(!taken(&cluster, "http-taken").contains("stranger"));
@@ -186,7 +186,8 @@ fn cluster_logs_are_searched_and_a_tenants_sink_reaches_only_what_its_jobs_do() 
             .unwrap();
     }
     let positions = cluster.data().join("sinks");
-    wait_until("the sinks", LIMIT, || (std::fs::read_dir(&positions).unwrap().count() == 5).then_some(()));
+    assert_eq!(api::barrier::wait(&admin), [""; 0]);
+    assert_eq!(std::fs::read_dir(&positions).unwrap().count(), 5);
     run(&cluster, "echo hello");
     wait_until("the line at three sinks", LIMIT, || {
         (taken(&cluster, "drain-taken").matches(" - hello\n").count() == 2 && in_app(&cluster).contains(" - hello\n"))

@@ -18,10 +18,11 @@ fn in_volume(cluster: &Cluster, volume: &str, script: &str) -> String {
     cluster.slipway(&["--app", "shop", "run", "--volume", &format!("{volume}:/v"), "--", "sh", "-c", script]).ok()
 }
 
-/// Delete a volume, as soon as its last job has ended.
+/// Delete a volume, and return the notes.
 fn delete_volume(cluster: &Cluster, volume: &str) -> String {
-    let delete = || Some(cluster.slipway(&["--app", "shop", "volume", "delete", volume])).filter(|out| out.code == 0);
-    testkit::wait_until("the volume is deleted", ANSWER, delete).stderr
+    let output = cluster.slipway(&["--app", "shop", "volume", "delete", volume]);
+    assert_eq!(output.code, 0, "{output}");
+    output.stderr
 }
 
 fn await_row(cluster: &Cluster, variable: &str) {
