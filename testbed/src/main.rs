@@ -128,7 +128,7 @@ cargo xtask testbed VERB
   encryption [PART ...]       encryption between hosts: switch, throughput, nat, deploys and failover (needs WireGuard:
                               `cargo xtask vm encryption`)
   first-url                   seconds from the package file to a static site's URL, under systemd and without stack layers
-  machine                     script/up twice and script/down --purge in a clean clone on a test server; nothing may be left behind
+  machine                     script/up twice and script/down --purge in a clean clone on a bare Debian 12; nothing may be left behind
   shell                       open a shell in a new cluster, which ends with the shell
 ";
 
