@@ -53,6 +53,7 @@ const CHECKS: &[Check] = &[
         crate::cargo(&["doc", "--workspace", "--no-deps", "--quiet", "--keep-going"], &warnings)
     }),
     ("doctests", Tier::All, || crate::cargo(&["test", "--workspace", "--doc", "--quiet"], &[])),
+    ("release files", Tier::All, lint::release_files),
 ];
 
 /// The checks of the gate, and those of its tests that need neither root nor network.

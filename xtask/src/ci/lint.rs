@@ -108,6 +108,13 @@ fn lint(tool: &str, options: &[&str], files: &[String]) -> Result<()> {
     }
 }
 
+/// Build the release files as the release workflow does, which checks the client's size, and run its lintian on the package.
+pub(super) fn release_files() -> Result<()> {
+    let options = crate::dist::Options { out: "target/dist-check".into(), ..crate::dist::Options::default() };
+    let release = crate::dist::build(&options)?;
+    lint("lintian", &["--allow-root", "--fail-on=error,warning"], &[release.deb.display().to_string()])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

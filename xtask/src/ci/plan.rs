@@ -128,6 +128,20 @@ pub(super) fn faults<B>(jobs: &[Job<B>], table: &Table) -> Vec<String> {
     for job in jobs.iter().filter(|job| !table.rows.contains(&job.row)) {
         faults.push(format!("{}: there is no row {}; `script/test --record` adds it", table::PATH, job.row.label()));
     }
+    // Otherwise new tests would join a row whose figures stay, and the budget would never see them.
+    for job in jobs.iter().filter(|job| job.row.tier == Tier::Gate && job.row.cpu_seconds.is_some()) {
+        let recorded = job.row.tests.unwrap_or(1);
+        if job.tests.len() > recorded {
+            faults.push(format!(
+                "{}: {} has {} tests, and its figures cover {recorded}; run `cargo xtask test --crates --record '{} {}'`",
+                table::PATH,
+                job.row.label(),
+                job.tests.len(),
+                job.row.binary,
+                job.tests[0]
+            ));
+        }
+    }
     faults
 }
 
@@ -201,6 +215,17 @@ mod tests {
         let table = Table::parse("gate 1 1 net it *\nall - - net it slow_one\nall - - net it gone").unwrap();
         let faults = faults(&jobs(&listings, &table), &table);
         assert!(faults.len() == 2 && faults[0].contains("gone") && faults[1].contains("slow_two"), "{faults:?}");
+    }
+
+    #[test]
+    fn new_test_in_a_row_of_the_gate_needs_new_figures() {
+        let listings = [listing("net it", &["a", "b", "c"])];
+        for (row, expected) in
+            [("gate 1 1 3", 0), ("gate 1 1 4", 0), ("gate 1 1 2", 1), ("gate 1 1", 1), ("all 1 1 2", 0)]
+        {
+            let table = Table::parse(&format!("{row} net it *")).unwrap();
+            assert_eq!(faults(&jobs(&listings, &table), &table).len(), expected, "{row}");
+        }
     }
 
     #[test]

@@ -100,7 +100,12 @@ fn run_with(job: &Job, env: &[(&str, &str)]) -> Outcome {
     let meter = Meter::create();
     let mut command = job.binary.command(meter.as_ref());
     // With one thread, a job's share does not depend on the number of cores, and each test has its own CPU time.
-    command.args(["--exact", "--include-ignored", "--test-threads=1"]).args(&job.tests).envs(env.iter().copied());
+    let mut threads = "--test-threads=1";
+    // With delayed watches, the controller's tests do little but wait, which would take two hours in a row.
+    if job.row.binary == "controller it" && std::env::var_os("SLIPWAY_TEST_WATCH_DELAY_MS").is_some() {
+        threads = "--test-threads=8";
+    }
+    command.args(["--exact", "--include-ignored", threads]).args(&job.tests).envs(env.iter().copied());
     let label = job.row.label();
     let mut outcome = execute(&label, &mut command, meter, PROGRESS_TIMEOUT);
     if outcome.result.is_ok() && outcome.passed != job.tests.len() {

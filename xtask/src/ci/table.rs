@@ -17,7 +17,7 @@ const HEADER: &str = "\
 # The jobs of `script/test` (gate), and those that `--all` adds. CONTRIBUTING.md explains this table, under \"The gate\".
 # A test belongs to the longest pattern that matches it. `cargo xtask test --record WORD` measures the figures again.
 #
-# tier  CPU s  elapsed s  package, target and tests
+# tier  CPU s  elapsed s  tests  package, target and pattern
 ";
 
 /// The runs that include a job.
@@ -36,6 +36,8 @@ pub(crate) struct Row {
     /// User and system time, with that of its test hosts.
     pub(crate) cpu_seconds: Option<f64>,
     pub(crate) elapsed_seconds: Option<f64>,
+    /// The number of tests that the figures cover.
+    pub(crate) tests: Option<usize>,
     /// Package and target.
     pub(crate) binary: String,
     /// The name of a test, or the beginning of names and `*`.
@@ -45,12 +47,26 @@ pub(crate) struct Row {
 impl Row {
     /// A row without figures.
     pub(super) fn new(tier: Tier, binary: &str, pattern: &str) -> Row {
-        Row { tier, cpu_seconds: None, elapsed_seconds: None, binary: binary.to_owned(), pattern: pattern.to_owned() }
+        Row {
+            tier,
+            cpu_seconds: None,
+            elapsed_seconds: None,
+            tests: None,
+            binary: binary.to_owned(),
+            pattern: pattern.to_owned(),
+        }
     }
 
     fn parse(line: &str) -> Result<Row> {
-        let [tier, cpu, elapsed, package, target, pattern] = Vec::from_iter(line.split_whitespace())[..] else {
-            bail!("a row has a tier, CPU seconds, elapsed seconds, a package, a target and a pattern");
+        let (tier, cpu, elapsed, tests, package, target, pattern) = match Vec::from_iter(line.split_whitespace())[..] {
+            [tier, cpu, elapsed, package, target, pattern] => (tier, cpu, elapsed, None, package, target, pattern),
+            [tier, cpu, elapsed, tests, package, target, pattern] => {
+                let tests = tests.parse().with_context(|| format!("{tests} is not a number of tests"))?;
+                (tier, cpu, elapsed, Some(tests), package, target, pattern)
+            }
+            _ => bail!(
+                "a row has a tier, CPU seconds, elapsed seconds, perhaps a count, a package, a target and a pattern"
+            ),
         };
         let tier = match tier {
             "gate" => Tier::Gate,
@@ -62,7 +78,7 @@ impl Row {
             ensure!(tier == Tier::All && pattern.ends_with(SHARED), "a cluster test needs a row of its own");
         }
         let (cpu_seconds, elapsed_seconds) = (parse_seconds(cpu)?, parse_seconds(elapsed)?);
-        Ok(Row { tier, cpu_seconds, elapsed_seconds, binary, pattern: pattern.to_owned() })
+        Ok(Row { tier, cpu_seconds, elapsed_seconds, tests, binary, pattern: pattern.to_owned() })
     }
 
     /// The name of its job.
@@ -144,7 +160,8 @@ impl fmt::Display for Table {
                     None => write!(f, " {:>8}", "-")?,
                 }
             }
-            writeln!(f, "  {}", row.label())?;
+            let tests = row.tests.map(|count| count.to_string()).unwrap_or_default();
+            writeln!(f, " {tests:>8}  {}", row.label())?;
         }
         Ok(())
     }
@@ -168,7 +185,7 @@ mod tests {
 
     #[test]
     fn table_is_read_as_written() {
-        let table = Table::parse("# a comment\ngate 1.5 2 a it *\nall - 7 testbed cluster x::shared_*").unwrap();
+        let table = Table::parse("# a comment\ngate 1.5 2 9 a it *\nall - 7 testbed cluster x::shared_*").unwrap();
         assert_eq!(Table::parse(&table.to_string()).unwrap(), table);
     }
 

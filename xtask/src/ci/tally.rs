@@ -88,13 +88,14 @@ impl Tally {
         if outcome.result.is_ok() {
             self.passed += job.tests.len();
             if let Some(used) = outcome.cpu {
-                self.measure(&job.row, used, outcome.took);
+                self.measure(job, used, outcome.took);
             }
         }
         self.note(&job.row.label(), outcome.result);
     }
 
-    fn measure(&mut self, row: &Row, used: Duration, took: Duration) {
+    fn measure(&mut self, job: &Job, used: Duration, took: Duration) {
+        let row = &job.row;
         if let Some(recorded) = row.cpu_seconds
             && used > NOTABLE_CPU
             && used.as_secs_f64() > recorded * GROWTH_MAX
@@ -103,7 +104,7 @@ impl Tally {
             eprintln!("warning: {} is recorded with {recorded} CPU seconds; record it again", row.label());
         }
         let (cpu_seconds, elapsed_seconds) = (Some(used.as_secs_f64()), Some(took.as_secs_f64()));
-        self.measured.push(Row { cpu_seconds, elapsed_seconds, ..row.clone() });
+        self.measured.push(Row { cpu_seconds, elapsed_seconds, tests: Some(job.tests.len()), ..row.clone() });
     }
 
     /// Put the figures of the jobs that passed into the table, and write it.
