@@ -219,11 +219,17 @@ impl Agent {
     /// Deletes every instance of this host whose job is not in `live`: jobs that ended while the daemon was down. Returns the
     /// number deleted.
     ///
+    /// The instances of datastore members stay. A member registers under a lease of its own, and may have done so since `live` was
+    /// made, with the job id that it had before a reboot. It would not register again.
+    ///
     /// # Errors
     /// When the store cannot be read or written.
     pub fn retain(&self, live: &BTreeSet<JobId>) -> Result<usize, AgentError> {
         let Options { host, store, .. } = &self.shared.options;
-        let is_gone = |instance: &Instance| instance.job.host().as_ref() == Some(host) && !live.contains(&instance.job);
+        let is_gone = |instance: &Instance| {
+            let is_member = instance.app.is_some() && instance.release.is_none();
+            instance.job.host().as_ref() == Some(host) && !live.contains(&instance.job) && !is_member
+        };
         let gone = INSTANCES.select(store, |row| Some(row.value).filter(is_gone));
         let gone = gone.map_err(|source| AgentError::List { host: host.clone(), source: Box::new(source) })?;
         for instance in &gone {

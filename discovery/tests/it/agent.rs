@@ -6,7 +6,7 @@ use std::time::Duration;
 use discovery::agent::Waited;
 use discovery::core::registry::Event;
 use discovery::{View, watch::watch};
-use host_api::discovery::{INSTANCES, InstanceState, OBSERVERS, Observer};
+use host_api::discovery::{INSTANCES, Instance, InstanceState, OBSERVERS, Observer};
 use testkit::wait_until;
 
 use crate::store::Store;
@@ -98,6 +98,21 @@ fn restart_keeps_instances_of_live_jobs_and_of_other_hosts() {
     let ids: Vec<&str> = rows.iter().map(|row| row.id.as_str()).collect();
     assert_eq!(ids, ["blog-web/h1-a", "blog-web/h2-a"]);
     assert_eq!(rows[0].created, created, "a restart of the daemon does not make a job younger");
+}
+
+#[test]
+fn sweep_after_a_reboot_spares_a_member_that_has_registered_again() {
+    let store = Store::start();
+    let app = Some("a1".parse().unwrap());
+    let ended = Instance { app: app.clone(), release: Some("r1".parse().unwrap()), ..instance("db-metrics", "h1-a") };
+    let before = host(&store, "h1");
+    before.agent.register(ended).unwrap();
+
+    let after = host(&store, "h1");
+    let lease = store.client.lease_grant(LIMIT).unwrap();
+    INSTANCES.put(&store.client, &["db", "h1-a"], &Instance { app, ..instance("db", "h1-a") }, Some(lease)).unwrap();
+    after.agent.retain(&BTreeSet::new()).unwrap();
+    assert_eq!(INSTANCES.select(&store.client, |row| Some(row.id)).unwrap(), ["db/h1-a"]);
 }
 
 #[test]

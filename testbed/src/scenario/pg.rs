@@ -86,7 +86,10 @@ impl Database {
     /// What helps when something has failed.
     #[must_use]
     pub fn story(&self, host: &Cluster) -> String {
-        format!("{}\n{}", self.pg(host, &["logs", "--init", "--lines", "150"]), self.pg(host, &["info"]))
+        let command = self.view(host).map_or("pg", |view| view.wanted.kind.engine().command);
+        let run =
+            |args: &[&str]| host.slipway(&[&["--app", &self.app, command, "--resource", &self.id], args].concat());
+        format!("{}\n{}", run(&["logs", "--init", "--lines", "150"]), run(&["info"]))
     }
 
     /// What the store has of it.
