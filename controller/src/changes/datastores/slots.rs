@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::cell::{HOSTS, LEDGERS, PRESENCE, VOLUMES};
+use api::cell::{CLAIMS, HOSTS, LEDGERS, PRESENCE, VOLUMES};
 use api::controller::VolumeMove;
 use api::objects::ACTIVE_DEPLOYMENTS;
 use controller_core::datastore::{CandidateHost, SLOTS_MAX, seats};
@@ -12,7 +12,7 @@ use types::app::{App, Artifact, Release};
 use types::cell::VolumeHome;
 use types::datastore::View;
 use types::host::HostState;
-use types::{ApiError, HostId, VolumeName};
+use types::{ApiError, Fault, HostId, VolumeName};
 
 use super::release::process_type;
 use crate::records::change::{By, Change};
@@ -30,6 +30,33 @@ pub(crate) fn accept_loss(store: &StoreClient, view: &View, mut change: Change) 
         }
     }
     Ok(change)
+}
+
+/// Refuse more memory than the members' hosts have free. A member stops before its successor is placed, and cannot leave its volume.
+pub(crate) fn check_memory(store: &StoreClient, view: &View, member_bytes: u64) -> Result<(), ApiError> {
+    for host in view.wanted.seats.values().map(|seat| &seat.host).into_set() {
+        let Some(record) = HOSTS.get(store, &[host.as_str()])? else { continue };
+        let mut free = record.value.capacity.memory_bytes;
+        for claim in CLAIMS.list(store, &[host.as_str()])?.0 {
+            let spec = claim.value.spec;
+            if spec.app != view.wanted.app {
+                free = free.saturating_sub(spec.resources.memory_bytes.unwrap_or(0));
+            }
+        }
+        let members = view.wanted.seats.values().filter(|seat| seat.host == *host).count() as u64;
+        let most = free / members;
+        if member_bytes > most {
+            let text = format!(
+                "{host} has {} MB for a member of {}, not {} MB",
+                most >> 20,
+                view.wanted.name,
+                member_bytes >> 20
+            );
+            let hint = format!("nothing was changed; choose less memory, or scale down other apps on {host}");
+            return Err(Fault::NoMemoryLeft.error(text).hint(hint));
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn tend(controller: &Controller, id: &str, lost: &BTreeSet<HostId>) -> Result<(), ApiError> {

@@ -265,9 +265,14 @@ fn is_idle(controller: &Controller, view: &View) -> Result<(), ApiError> {
         let hint = format!("`slipway {} set frozen=off` unfreezes it", view.wanted.kind.engine().command);
         return Err(datastores::not_now(view, "is frozen").hint(hint));
     }
-    let is_busy = view.open_request().is_some()
-        || ACTIVE_DEPLOYMENTS.get(&controller.store, &[view.wanted.app.as_str()])?.is_some();
-    if is_busy { Err(datastores::not_now(view, "is still busy with an earlier request")) } else { Ok(()) }
+    let busy = datastores::not_now(view, "is still busy with an earlier request");
+    if ACTIVE_DEPLOYMENTS.get(&controller.store, &[view.wanted.app.as_str()])?.is_some() {
+        let name = &view.wanted.name;
+        return Err(busy.hint(format!(
+            "its members are restarting; a cluster-admin can stop that with `slipway deployments abort --app {name}`"
+        )));
+    }
+    if view.open_request().is_some() { Err(busy) } else { Ok(()) }
 }
 
 fn successor(view: &View, asked: Option<u8>) -> Result<u8, ApiError> {
@@ -314,6 +319,9 @@ fn restart(
         return Ok(Change::new());
     }
     if let Some(bytes) = settings.get("memory").map(|text| controller_core::datastore::memory(text)).transpose()? {
+        if old.processes.values().any(|spec| spec.resources.memory_bytes < Some(bytes)) {
+            slots::check_memory(&controller.store, view, bytes)?;
+        }
         new.processes.values_mut().for_each(|spec| spec.resources.memory_bytes = Some(bytes));
     }
     match settings.get("backup_url").map(String::as_str) {
