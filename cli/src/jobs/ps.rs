@@ -178,6 +178,12 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
         wait_for_counts(&controller, &app, &scale.release, &scale.new_processes, Duration::from_secs(args.timeout))?;
         let took = os::clock::now().since(start);
         term::note(&format!("scale completed in {}", term::duration(took)));
+        for (kind, count) in &scale.new_processes {
+            let is_first = *count > 0 && scale.old_processes.get(kind).is_none_or(|old| *old == 0);
+            if is_first && kind.as_str() != "web" {
+                term::note(&format!("{kind} has started; `slipway ps --app {}` shows whether it stays up", app.name));
+            }
+        }
     }
     if context.format == Format::Json {
         return term::json(&scale);

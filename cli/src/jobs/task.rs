@@ -117,9 +117,12 @@ pub(crate) fn task(context: &Context, args: Tasks) -> Result<()> {
         }
         Verb::Set(set) => make(context, &controller, id, *set)?,
         Verb::Run { name } => {
+            let before = controller.call(&endpoints::TASK, &[id, name.as_str()], &());
+            let is_skipped = before.is_ok_and(|task| task.overlap == Overlap::Skip && !task.live.is_empty());
+            let state = if is_skipped { "is still running, so its policy skips this run" } else { "runs" };
             let task = controller.call(&endpoints::TASK_RUN, &[id, name.as_str()], &());
             let task = task.map_err(|error| named(error, "task", name.as_str()))?;
-            told(context, &task, &format!("Task {name} runs; `slipway log -t task-{name}` shows its output"))?;
+            told(context, &task, &format!("Task {name} {state}; `slipway log -t task-{name}` shows its output"))?;
         }
         Verb::Remove { name } => {
             let gone = controller.call(&endpoints::TASK_DELETE, &[id, name.as_str()], &());

@@ -28,10 +28,10 @@ const SHORT: usize = 8;
 pub(crate) struct DeployOptions {
     /// Wait for a running deployment to end, then start
     #[arg(long, conflicts_with = "replace")]
-    queue: bool,
+    pub(super) queue: bool,
     /// Abort a running deployment, then start
     #[arg(long)]
-    replace: bool,
+    pub(super) replace: bool,
     /// Do not wait for the deployment to finish
     #[arg(long)]
     no_wait: bool,

@@ -157,17 +157,19 @@ pub(crate) fn releases(context: &Context, args: &Releases) -> Result<()> {
 pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    let current = context.deployed(&controller, &app)?;
+    let mut current = context.deployed(&controller, &app)?;
+    // A queued rollback goes back from the release ahead of it.
+    if args.options.queue {
+        current = context.coming(&controller, &app)?.unwrap_or(current);
+    }
+    let deployments = controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?;
     let releases = controller.call(&endpoints::APP_RELEASES, &[app.id.as_str()], &())?;
     let target = match &args.release {
         Some(wanted) => find(&app, &releases, wanted)?,
-        None => {
-            let deployments = controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?;
-            rollback_target(&releases, &deployments, Some(&current.id)).ok_or_else(|| {
-                let text = format!("{} has no release before v{} that was deployed", app.name, current.version);
-                Fault::NoReleaseBefore.error(text)
-            })?
-        }
+        None => rollback_target(&releases, &deployments, Some(&current.id)).ok_or_else(|| {
+            let text = format!("{} has no release before v{} that was deployed", app.name, current.version);
+            Fault::NoReleaseBefore.error(text)
+        })?,
     };
     if target.id == current.id {
         let text = format!("v{} is the current release already", current.version);
@@ -232,12 +234,20 @@ pub(crate) fn change(
         let before = NewRelease { how: options.how(), ..next_release::copy(&app, coming.as_ref(), description) };
         let mut after = before.clone();
         edit(&mut after)?;
-        let is_busy = coming.map(|release| release.id) != app.release;
-        // The pending release may fail, so this is still a change. The controller refuses it, with advice.
+        let pending = coming.filter(|release| Some(&release.id) != app.release.as_ref());
         if after == before && options.is_step {
             return Ok(());
         }
-        if after == before && (!is_busy || options.follows()) {
+        // A pending release may fail, so this is still a change. Unless it may follow, the controller refuses it, with advice.
+        if after == before && (pending.is_none() || options.follows()) {
+            if let Some(pending) = pending {
+                let current = next_release::copy(&app, context.release(controller, &app)?.as_ref(), description);
+                let mut edited = current.clone();
+                if edit(&mut edited).is_err() || edited != current {
+                    term::note(&format!("v{} has this change, and is not deployed yet", pending.version));
+                    return if options.dry_run { Ok(()) } else { made(context, controller, &app, &pending, options) };
+                }
+            }
             term::note("nothing to change");
             return Ok(());
         }
@@ -245,7 +255,17 @@ pub(crate) fn change(
             return plan::show(context, controller, &app, &NewPlan { release: Some(after), ..NewPlan::default() });
         }
         match controller.clone().repeating().call(&endpoints::RELEASE_CREATE, &[], &after) {
-            Ok(new) => return made(context, controller, &app, &new, options),
+            Ok(new) => {
+                if let Some(pending) = pending
+                    && options.replace
+                {
+                    term::note(&format!(
+                        "v{} includes the code and settings of v{}, whose deployment it replaces",
+                        new.version, pending.version
+                    ));
+                }
+                return made(context, controller, &app, &new, options);
+            }
             Err(CallError::Refused(error)) if error.code == Code::PreconditionFailed && tries > 0 => {}
             Err(error) => return Err(error.into()),
         }

@@ -27,7 +27,7 @@ fn deployment_that_waits_for_a_host_can_be_taken_back() {
     }
     cli.ok("env set RELEASE=queued --queue --no-wait");
     has(&cli.ok("deployments"), &["queued"]);
-    cli.ok("place web disk= --replace");
+    has(&cli.ok("place web disk= --replace"), &["v4 includes the code and settings of v3"]);
     assert_eq!(router.get("waits", "/RELEASE").body, "queued", "the replacement includes the queued change");
     cli.ok("place web disk=ssd --no-wait");
     cli.ok("deployments abort");

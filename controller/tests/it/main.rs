@@ -53,6 +53,7 @@ mod restarts;
 mod rollouts;
 mod routes;
 mod scaling;
+mod scripts;
 mod secrets;
 mod sessions;
 mod settings;

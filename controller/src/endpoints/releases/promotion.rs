@@ -83,6 +83,9 @@ pub(crate) fn plan(controller: &Controller, call: &Call) -> Result<Promotion, Ap
     let sides = Sides::read(controller, call, call.query("from").unwrap_or(""), "")?;
     let new = sides.next(controller)?;
     let Sides { target, base, source, release } = sides;
+    // The base may be a release whose deployment can still fail.
+    let running = target.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
+    let is_running = running.is_some_and(|row| row.value.artifacts == release.artifacts);
     let deployed = base.as_ref().filter(|base| !base.artifacts.is_empty());
     let mut warnings = Vec::new();
     let mut warn = |names: Vec<&str>, text: &str| {
@@ -123,7 +126,7 @@ pub(crate) fn plan(controller: &Controller, call: &Call) -> Result<Promotion, Ap
         version: release.version,
         code: code(&release),
         replaces: deployed.map(code),
-        is_current: deployed.is_some_and(|base| base.artifacts == release.artifacts),
+        is_current: is_running && deployed.is_some_and(|base| base.artifacts == release.artifacts),
         commit: release.meta.get(META_COMMIT).cloned(),
         embedded: embedded.names,
         release: release.id,
