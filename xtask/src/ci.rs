@@ -53,7 +53,7 @@ const CHECKS: &[Check] = &[
         crate::cargo(&["doc", "--workspace", "--no-deps", "--quiet", "--keep-going"], &warnings)
     }),
     ("doctests", Tier::All, || crate::cargo(&["test", "--workspace", "--doc", "--quiet"], &[])),
-    ("release files", Tier::All, lint::release_files),
+    ("size of the client", Tier::All, lint::client_size),
 ];
 
 /// The checks of the gate, and those of its tests that need neither root nor network.

@@ -108,11 +108,10 @@ fn lint(tool: &str, options: &[&str], files: &[String]) -> Result<()> {
     }
 }
 
-/// Build the release files as the release workflow does, which checks the client's size, and run its lintian on the package.
-pub(super) fn release_files() -> Result<()> {
-    let options = crate::dist::Options { out: "target/dist-check".into(), ..crate::dist::Options::default() };
-    let release = crate::dist::build(&options)?;
-    lint("lintian", &["--allow-root", "--fail-on=error,warning"], &[release.deb.display().to_string()])
+/// Build the client as the release workflow does, which fails if it is too large.
+pub(super) fn client_size() -> Result<()> {
+    let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
+    crate::dist::run(&["--client", &target, "--out", "target/dist-check"].map(str::to_owned), ".".as_ref())
 }
 
 #[cfg(test)]

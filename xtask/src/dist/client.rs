@@ -48,7 +48,7 @@ fn compile(target: &str) -> Result<Vec<u8>> {
     let mut cargo = crate::plain_cargo();
     cargo.args([
         "rustc",
-        "--release",
+        "--profile=client",
         "--locked",
         "--package=cli",
         "--bin=slipway-client",

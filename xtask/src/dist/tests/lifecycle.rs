@@ -45,12 +45,21 @@ fn real_binary() -> PathBuf {
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
-fn root_purge_of_the_real_package_leaves_nothing() {
+fn root_real_package_passes_lintian_and_purge_leaves_nothing() {
     let dir = TempDir::new("lifecycle");
     // As the release profile does.
     let binary = dir.path().join("slipway");
     output(Command::new("strip").arg("-o").arg(&binary).arg(real_binary())).unwrap();
     let options = Options { binary: Some(binary), out: dir.path().join("release"), ..Options::default() };
-    build(&options).unwrap();
+    let release = build(&options).unwrap();
     scenario(dir.path(), "real_purge");
+    let mut lintian = Command::new("lintian");
+    lintian.args(["--allow-root", "--fail-on=error,warning"]);
+    let done = lintian.arg(release.deb).output().expect("lintian is installed");
+    assert!(
+        done.status.success(),
+        "{}{}",
+        String::from_utf8_lossy(&done.stdout),
+        String::from_utf8_lossy(&done.stderr)
+    );
 }
