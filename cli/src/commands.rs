@@ -14,7 +14,7 @@ use crate::cluster::{alert, backup, backups, clusters, doctor, sink, status};
 use crate::data::{datastore, resource, trash, volume};
 use crate::help::usage::{self, Parsed};
 use crate::help::{complete, docs, explain, groups, man, tree};
-use crate::jobs::{autoscale, cp, exec, limit, log, metrics, place, port, process, ps, run, task, top, why};
+use crate::jobs::{autoscale, cp, exec, limit, log, metrics, place, port, process, ps, run, scale, task, top, why};
 use crate::releases::{builds, deploy, deployments, images, previews, promote, release, repo, stack};
 use crate::routes::{acme, domain, link, maintenance, network, route};
 use crate::support::context::Context;
@@ -79,7 +79,7 @@ enum Command {
     /// Explain a job's placement, or why it is not running
     Why(why::Why),
     /// Show or set the number of jobs of each process type
-    Scale(ps::Scale),
+    Scale(scale::Scale),
     /// Scale a process type automatically with its load
     Autoscale(autoscale::Autoscale),
     /// Stop jobs, or cancel operations; the scheduler replaces the jobs of a process type
@@ -326,7 +326,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Top(args) => top::top(context, &args),
         Command::Metrics(args) => metrics::metrics(context, &args),
         Command::Why(args) => why::why(context, &args),
-        Command::Scale(args) => ps::scale(context, &args),
+        Command::Scale(args) => scale::scale(context, &args),
         Command::Autoscale(args) => autoscale::autoscale(context, args),
         Command::Kill(args) => ps::kill(context, &args),
         Command::Run(args) => return run::run(context, &args),

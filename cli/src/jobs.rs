@@ -13,6 +13,7 @@ pub(crate) mod port;
 pub(crate) mod process;
 pub mod ps;
 pub mod run;
+pub(crate) mod scale;
 pub(crate) mod task;
 pub(crate) mod top;
 pub(crate) mod why;

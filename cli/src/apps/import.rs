@@ -19,7 +19,7 @@ use types::{AppName, Code, DeploymentId, Digest, Fault};
 use crate::apps::archive::{self, Contents};
 use crate::apps::env;
 use crate::apps::export::{QUIET_MAX, Watched};
-use crate::jobs::ps;
+use crate::jobs::scale;
 use crate::releases::deployments;
 use crate::releases::stack::layers_here;
 use crate::support::context::Context;
@@ -212,7 +212,7 @@ fn follow(controller: &Client, app: &App, deployment: &DeploymentId, scale: Opti
         let next = format!("{} was imported but has no jobs; `slipway delete {0}` removes it", app.name);
         return Err(error.also(&next).into());
     }
-    scale.map_or(Ok(()), |scale| ps::wait_for_counts(controller, app, &release.id, &scale.new_processes, SCALE_MAX))
+    scale.map_or(Ok(()), |scale| scale::wait_for_counts(controller, app, &release.id, &scale.new_processes, SCALE_MAX))
 }
 
 /// Print the commands that start an app whose export has hidden variables.

@@ -22,7 +22,7 @@ use types::{ApiError, Code};
 use self::settings::SettingsFlags;
 use self::source::SourceFlags;
 use self::target::{Target, Tracked};
-use crate::jobs::ps;
+use crate::jobs::scale;
 use crate::releases::deployments::{DeployOptions, RolloutOptions};
 use crate::releases::images::{self, Access, ImageFile};
 use crate::releases::release;
@@ -179,7 +179,7 @@ fn deploy_image(
             Ok(())
         })?;
     }
-    let counts = ps::counts(&controller, &app)?;
+    let counts = scale::counts(&controller, &app)?;
     release::change(context, &controller, &app, &options, &format!("deploy {image}"), |new| {
         let content = |new: &NewRelease| (new.artifacts.clone(), new.processes.clone(), new.env.clone());
         let before = content(new);

@@ -14,7 +14,7 @@ use types::{ApiError, ProcessType, VolumeName, units};
 
 use crate::apps::env;
 use crate::jobs::process::CommandFlags;
-use crate::jobs::{limit, port, ps};
+use crate::jobs::{limit, port, scale};
 use crate::support::context::Context;
 use crate::support::failure::invalid;
 use crate::support::term;
@@ -67,7 +67,7 @@ pub(super) struct SettingsFlags {
     #[arg(long = "process", value_name = "TYPE=ARGS", value_parser = parse_process)]
     processes: Vec<(ProcessType, Vec<String>)>,
     /// Number of jobs of a process type: web=3
-    #[arg(long = "scale", value_name = "TYPE=COUNT", value_parser = ps::parse_count)]
+    #[arg(long = "scale", value_name = "TYPE=COUNT", value_parser = scale::parse_count)]
     counts: Vec<(ProcessType, u32)>,
 }
 

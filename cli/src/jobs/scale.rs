@@ -1,0 +1,215 @@
+//! `scale`, and the wait for its jobs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Result;
+use api::controller::{self as endpoints, Job, NewPlan, NewScale};
+use appspec::next_release::Settings;
+use clap::Args;
+use rpc::Client;
+use stdx::IntoTree as _;
+use types::app::{App, ProcessSpec, Release};
+use types::rollout::WhenBusy;
+use types::{ApiError, Fault, ProcessType, ReleaseId};
+
+use crate::jobs::limit;
+use crate::jobs::ps::job_name;
+use crate::releases::deployments::{self, DeployOptions};
+use crate::releases::release;
+use crate::support::context::Context;
+use crate::support::failure::invalid;
+use crate::support::plan;
+use crate::support::term::{self, Format};
+
+#[derive(Debug, Args)]
+pub(crate) struct Scale {
+    /// TYPE=COUNT, such as web=3 worker=1; default: show the counts
+    counts: Vec<String>,
+    /// Sleep when idle; the next request wakes the jobs and waits for them. With web=0, start asleep
+    #[arg(long)]
+    wake: bool,
+    /// With --wake: time without a request before sleeping
+    #[arg(long, value_name = "TIME", default_value = "15m", requires = "wake", value_parser = types::units::seconds)]
+    idle: u32,
+    /// Wait for a running deployment to end, then scale
+    #[arg(long)]
+    queue: bool,
+    /// Do not wait until the jobs are up
+    #[arg(short, long)]
+    no_wait: bool,
+    /// Preview the change without applying it
+    #[arg(long)]
+    dry_run: bool,
+    /// Maximum time to wait; the new counts stay in effect after it
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = timeout)]
+    timeout: u64,
+}
+
+fn timeout(text: &str) -> Result<u64, types::units::UnitError> {
+    text.parse().or_else(|_| types::units::seconds(text).map(u64::from))
+}
+
+pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
+    let controller = context.controller()?;
+    let app = context.app(&controller)?;
+    let release = context.configured(&controller, &app)?;
+    if args.counts.is_empty() {
+        return show_scale(context, &controller, &app, &release);
+    }
+    let wanted = args.counts.iter().map(|pair| parse_count(pair)).collect::<Result<BTreeMap<_, _>, _>>()?;
+    // A first deployment in progress takes queued counts, as any other does.
+    if release.artifacts.is_empty() && !(args.queue && deployments::is_busy(&controller, &app)?) {
+        return set_initial_counts(context, &controller, &app, args, &wanted);
+    }
+    // The release that is on its way may have other types.
+    if let Some(kind) = wanted.keys().find(|kind| !release.processes.contains_key(*kind) && !args.queue) {
+        let known = Vec::from_iter(release.processes.keys().map(ProcessType::as_str)).join(", ");
+        let text = format!("{} v{} has no process type {kind}; it has {known}", app.name, release.version);
+        return Err(Fault::ProcessTypeNotFound.error(text).into());
+    }
+    if args.dry_run {
+        return plan::show(context, &controller, &app, &NewPlan { scale: wanted, ..NewPlan::default() });
+    }
+    let start = os::clock::now();
+    let wake = wanted.keys().filter(|_| args.wake).map(|kind| (kind.clone(), args.idle)).into_map();
+    let when_busy = if args.queue { WhenBusy::Queue } else { WhenBusy::Refuse };
+    let request = NewScale { new_processes: wanted, wake, when_busy, ..NewScale::default() };
+    let which = [app.id.as_str(), endpoints::CURRENT];
+    let scale = controller.clone().repeating().call(&endpoints::SCALE, &which, &request)?;
+    if args.queue && deployments::is_busy(&controller, &app)? {
+        term::note("the counts change when the running deployment has ended");
+        return if context.format == Format::Json { term::json(&scale) } else { Ok(()) };
+    }
+    for (kind, count) in &scale.new_processes {
+        let old = scale.old_processes.get(kind).copied().unwrap_or(0);
+        if old != *count {
+            term::note(&format!("scaling {kind}: {old} -> {count}"));
+        }
+    }
+    scale.notes.iter().for_each(|note| term::note(note));
+    if !args.no_wait {
+        wait_for_counts(&controller, &app, &scale.release, &scale.new_processes, Duration::from_secs(args.timeout))?;
+        let took = os::clock::now().since(start);
+        term::note(&format!("scale completed in {}", term::duration(took)));
+        for (kind, count) in &scale.new_processes {
+            let is_first = *count > 0 && scale.old_processes.get(kind).is_none_or(|old| *old == 0);
+            if is_first && kind.as_str() != "web" {
+                term::note(&format!("{kind} has started; `slipway ps --app {}` shows whether it stays up", app.name));
+            }
+        }
+    }
+    if context.format == Format::Json {
+        return term::json(&scale);
+    }
+    Ok(())
+}
+
+/// Parse TYPE=COUNT.
+pub(crate) fn parse_count(pair: &str) -> Result<(ProcessType, u32), ApiError> {
+    let (kind, count) = pair.split_once('=').ok_or_else(|| invalid(format!("{pair:?} is not TYPE=COUNT")))?;
+    let count = count.parse().map_err(|_| invalid(format!("{count:?} is not a number of jobs")))?;
+    Ok((ProcessType::parse(kind).map_err(|error| invalid(error.to_string()))?, count))
+}
+
+/// Save the counts of an app that has never been deployed.
+fn set_initial_counts(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    args: &Scale,
+    counts: &BTreeMap<ProcessType, u32>,
+) -> Result<()> {
+    if args.wake {
+        return Err(Fault::NothingToRun.error(format!("{} cannot sleep before its first deployment", app.name)).into());
+    }
+    let mut options = DeployOptions::default();
+    options.dry_run = args.dry_run;
+    let settings = Settings { counts: counts.clone(), ..Settings::default() };
+    let description = format!("scale {}", args.counts.join(" "));
+    release::change(context, controller, app, &options, &description, |new| settings.apply(new, None))
+}
+
+/// The job counts of an app's current release.
+pub(crate) fn counts(controller: &Client, app: &App) -> Result<BTreeMap<ProcessType, u32>> {
+    let Some(release) = &app.release else { return Ok(BTreeMap::new()) };
+    match controller.call(&endpoints::FORMATION, &[app.id.as_str(), release.as_str()], &()) {
+        Ok(formation) => Ok(formation.processes),
+        Err(error) if error.is_not_found() => Ok(BTreeMap::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn show_scale(context: &Context, controller: &Client, app: &App, release: &Release) -> Result<()> {
+    let running = counts(controller, app)?;
+    let count = |kind: &ProcessType, spec: &ProcessSpec| match release.artifacts.is_empty() {
+        true => spec.initial_count.unwrap_or(u32::from(kind.as_str() == "web")),
+        false => running.get(kind).copied().unwrap_or(0),
+    };
+    let counts = release.processes.iter().map(|(kind, spec)| (kind, count(kind, spec))).into_map();
+    if release.artifacts.is_empty() {
+        term::note(&format!("{} has not been deployed; its first deployment starts these jobs", app.name));
+    }
+    if context.format == Format::Json {
+        return term::json(&counts);
+    }
+    for (kind, count) in &counts {
+        let note = app.wake.get(*kind).map(|wake| {
+            let idle = limit::time(u64::from(wake.idle_s) * 1_000);
+            match count {
+                0 => format!("  asleep; a request wakes {}", wake.count),
+                _ => format!("  sleeps after {idle} without a request"),
+            }
+        });
+        term::out(&format!("{kind}={count}{}", note.unwrap_or_default()));
+    }
+    Ok(())
+}
+
+/// Wait until exactly the desired jobs are up, and report each change.
+pub(crate) fn wait_for_counts(
+    controller: &Client,
+    app: &App,
+    release: &ReleaseId,
+    wanted: &BTreeMap<ProcessType, u32>,
+    limit: Duration,
+) -> Result<()> {
+    let mut told: BTreeMap<String, String> = BTreeMap::new();
+    let mut last = None;
+    let done = os::clock::wait_for(limit, || {
+        os::clock::pause(Duration::from_millis(40));
+        let jobs = match controller.call(&endpoints::JOBS, &[app.id.as_str()], &()) {
+            Ok(jobs) => jobs,
+            Err(error) => {
+                last = Some(error);
+                return None;
+            }
+        };
+        let ours = |job: &&Job| job.release.as_ref() == Some(release) && wanted.contains_key(&job.process_type);
+        let first = told.is_empty();
+        for job in jobs.iter().filter(ours) {
+            let before = told.insert(job.id.to_string(), job.state.clone());
+            // The first poll is the baseline; only later changes are printed.
+            let news = before.as_ref() != Some(&job.state) && !(first && (job.state == "up" || job.state == "down"));
+            if news && (before.is_some() || job.state != "down") {
+                let why = job.reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
+                term::note(&format!("  {} {}{why}", job_name(job), job.state));
+            }
+        }
+        let exact = wanted.iter().all(|(kind, count)| {
+            let of_kind = |job: &&Job| ours(job) && job.process_type == *kind && job.state != "down";
+            let there = jobs.iter().filter(of_kind).count();
+            let up = jobs.iter().filter(of_kind).filter(|job| job.state == "up").count();
+            up == *count as usize && there == up
+        });
+        exact.then_some(())
+    });
+    match (done, last) {
+        (Some(()), _) => Ok(()),
+        (None, Some(error)) => Err(error.into()),
+        (None, None) => {
+            let error = Fault::Timeout.error(format!("the jobs are not there after {}", term::duration(limit)));
+            Err(error.hint("`slipway ps -A` and `slipway log` show why; the new counts stay in effect").into())
+        }
+    }
+}
