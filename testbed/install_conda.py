@@ -2,6 +2,7 @@
 
 import asyncio
 import importlib
+import os
 import sys
 
 
@@ -12,3 +13,5 @@ async def install(prefix: str, packages: list[str]) -> None:
 
 
 asyncio.run(install(sys.argv[1], sys.argv[2:]))
+# A thread of rattler may still be in Python, and then aborts the process during the interpreter's shutdown.
+os._exit(0)
