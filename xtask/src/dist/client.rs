@@ -6,7 +6,10 @@ use anyhow::{Context, Result, bail};
 
 use super::{Stage, archive, last_commit, neutral_paths, notices, output, source, write};
 
-/// The largest client that is released.
+/// The target whose client `script/test --all` measures. A limit on the others would first fail in the middle of a release.
+const MEASURED_TARGET: &str = "x86_64-unknown-linux-gnu";
+
+/// The largest client that is released for it.
 const BYTES_MAX: u64 = 12_000_000;
 
 /// Each Rust target with its name in an archive's.
@@ -30,7 +33,8 @@ pub(super) fn platform(target: &str) -> Result<&'static str> {
 pub(super) fn build(target: &str, out: &Path) -> Result<PathBuf> {
     let name = format!("slipway-client-{}-{}", env!("CARGO_PKG_VERSION"), platform(target)?);
     let binary = compile(target)?;
-    if binary.len() as u64 > BYTES_MAX {
+    eprintln!("The client for {target} has {} bytes", binary.len());
+    if target == MEASURED_TARGET && binary.len() as u64 > BYTES_MAX {
         bail!("the client has {} bytes; it may have {BYTES_MAX}", binary.len());
     }
     std::fs::create_dir_all(out).with_context(|| format!("create {}", out.display()))?;
