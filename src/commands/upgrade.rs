@@ -138,7 +138,9 @@ fn reachable(seen: &Seen) -> Result<Vec<(&HostId, &HostState)>> {
     let mut states = Vec::new();
     for (host, state) in &seen.hosts {
         let absent = || {
-            let hint = format!("start it, or remove it permanently with `slipway host remove {host}`");
+            let hint = format!(
+                "`slipway doctor` shows whether it is down; start it, or if it is lost for good, run `slipway host remove {host}`"
+            );
             refusal(format!("{host} does not answer")).hint(hint)
         };
         states.push((host, state.as_ref().ok_or_else(absent)?));

@@ -50,7 +50,7 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
 fn silent_host(seen: &Observation, id: &HostId) -> Found {
     if seen.objects.as_ref().is_some_and(|objects| objects.present.contains(id)) {
         let evidence = format!("the state of {id} is unknown: it does not answer, but its lease has not expired");
-        let found = of_host(id, "absent", Fault::CheckUnknown, Severity::Warning, &evidence);
+        let found = of_host(id, "absent", Fault::CheckUnknown, Critical, &evidence);
         return found.next(format!("it may be busy or restarting; if this lasts, run `slipway doctor` on {id}"));
     }
     of_host(id, "absent", Fault::HostAbsent, Critical, &format!("{id} does not answer")).next(format!(
