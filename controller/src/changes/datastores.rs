@@ -33,6 +33,33 @@ use crate::records::{permissions, releases, secrets};
 /// Seconds that a member may take to follow again in a rolling restart.
 const RESTART_SECONDS: u32 = 900;
 
+/// Derive PostgreSQL's limits from this memory. Chosen ones are dropped if they do not fit it.
+fn fit_to_memory(wanted: &mut Datastore, memory_bytes: u64) -> Result<(), ApiError> {
+    if controller_core::datastore::postgres::size(wanted, memory_bytes).is_ok() {
+        return Ok(());
+    }
+    wanted.settings.retain(|name, _| name != "max_connections" && name != "shared_buffers");
+    controller_core::datastore::postgres::size(wanted, memory_bytes)
+}
+
+/// Fit PostgreSQL's limits to the memory of `old` again, after the deployment of `new` has failed.
+pub(crate) fn undo_resize(
+    controller: &Controller,
+    change: Change,
+    app: &App,
+    old: &Release,
+    new: &Release,
+) -> Result<Change, ApiError> {
+    let memory = |release: &Release| release.processes.values().find_map(|spec| spec.resources.memory_bytes);
+    let view = datastore::view(&controller.store, app.id.as_str())?;
+    let (Some(View { mut wanted, .. }), Some(bytes)) = (view, memory(old)) else { return Ok(change) };
+    if memory(new) == Some(bytes) || wanted.postgres.max_connections.is_none() {
+        return Ok(change);
+    }
+    fit_to_memory(&mut wanted, bytes)?;
+    Ok(datastores::want(change, &wanted))
+}
+
 /// A moment that has been, in milliseconds since 1970.
 pub(crate) fn moment(field: &str, text: &str) -> Result<u64, ApiError> {
     let time = calendar::moment::parse(text).map_err(|error| ApiError::invalid(field, &error.to_string()))?.time;
@@ -140,11 +167,8 @@ pub(crate) fn draft(
     }
     wanted.postgres = new.postgres(kind)?;
     let parent = origin(controller, by, provider, &new, &mut wanted, &mut env)?;
-    if controller_core::datastore::postgres::size(&mut wanted, memory).is_err() {
-        // The settings of a fork's source may need a larger plan than the fork has.
-        wanted.settings.retain(|name, _| name != "max_connections" && name != "shared_buffers");
-        controller_core::datastore::postgres::size(&mut wanted, memory)?;
-    }
+    // A fork may have less memory than its origin.
+    fit_to_memory(&mut wanted, memory)?;
     Ok(Draft { new, app, wanted, env, memory, parent })
 }
 

@@ -45,6 +45,10 @@ impl Chosen<'_> {
                 _ => Ok(view.serving().is_some()),
             },
         )?;
+        // No failure, since a setting may be what ends the outage.
+        if matches!(change, DatastoreChange::Set(_)) && ended.view.primary().is_none() {
+            term::note("warning: the settings are saved, but no primary is running; the next one applies them");
+        }
         if self.context.format == Format::Json { term::json(&ended) } else { Ok(()) }
     }
 

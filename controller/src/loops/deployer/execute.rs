@@ -16,6 +16,7 @@ use types::rollout::{CommandState, ReleaseCommand, WATCH_SECS, Watch};
 use types::{ApiError, Code, DeploymentId, ProcessType, ReleaseId, ServiceName};
 
 use super::leaders;
+use crate::changes::datastores;
 use crate::changes::deployments::queue;
 use crate::limits::COMMAND_PLACEMENT_WAIT;
 use crate::records::change::{By, Change, json, now_text};
@@ -329,7 +330,14 @@ impl Act<'_> {
             // Somebody may have turned it back just when it was to finish.
             tasks::follow(self.controller, app, old)?;
         }
-        self.tell(&after, |change| Ok(self.clear(change).with(|txn| formations::remove(txn, app, release))))?;
+        self.tell(&after, |mut change| {
+            if let Some((old, _)) = &self.subject.old
+                && app.datastore().is_some()
+            {
+                change = datastores::undo_resize(self.controller, change, app, old, &self.subject.new.0)?;
+            }
+            Ok(self.clear(change).with(|txn| formations::remove(txn, app, release)))
+        })?;
         log::warn!(deployment:% = after.id, app:% = after.app; "deployment failed; the old release serves");
         Ok(after)
     }

@@ -42,7 +42,11 @@ fn url(login: &DatastoreLogin) -> String {
 /// Request a change, and wait until the primary has applied it.
 fn apply(chosen: &Chosen<'_>, change: &DatastoreChange) -> Result<()> {
     chosen.controller.call(&endpoints::DATASTORE_CHANGE, &path(&chosen.resource), change)?;
-    await_summary(chosen, "the change", |summary: &Rows| summary.values("pending").all(|part| part != "logins"))
+    await_summary(chosen, "the change", |summary: &Rows| {
+        // The summary is the server's. The member's report covers its pool too.
+        let status = chosen.controller.call(&endpoints::DATASTORE, &path(&chosen.resource), &());
+        summary.values("pending").all(|part| part != "logins") && status.is_ok_and(|status| !status.view.is_applying())
+    })
 }
 
 pub(super) fn run(chosen: &Chosen<'_>, verb: Option<Verb>) -> Result<()> {
