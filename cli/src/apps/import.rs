@@ -212,7 +212,10 @@ fn follow(controller: &Client, app: &App, deployment: &DeploymentId, scale: Opti
         let next = format!("{} was imported but has no jobs; `slipway delete {0}` removes it", app.name);
         return Err(error.also(&next).into());
     }
-    scale.map_or(Ok(()), |scale| scale::wait_for_counts(controller, app, &release.id, &scale.new_processes, SCALE_MAX))
+    if let Some(scale) = scale {
+        scale::wait_for_counts(controller, app, &release.id, &scale.new_processes, SCALE_MAX)?;
+    }
+    Ok(())
 }
 
 /// Print the commands that start an app whose export has hidden variables.

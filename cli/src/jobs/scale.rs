@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
-use api::controller::{self as endpoints, Job, NewPlan, NewScale};
+use api::controller::{self as endpoints, Job, NewPlan, NewScale, ScaleRequest};
 use appspec::next_release::Settings;
 use clap::Args;
 use rpc::Client;
 use stdx::IntoTree as _;
 use types::app::{App, ProcessSpec, Release};
-use types::rollout::WhenBusy;
-use types::{ApiError, Fault, ProcessType, ReleaseId};
+use types::rollout::{WARMUP_SECS, WhenBusy};
+use types::{ApiError, Fault, JobId, ProcessType, ReleaseId};
 
 use crate::jobs::limit;
 use crate::jobs::ps::job_name;
@@ -19,6 +19,7 @@ use crate::releases::deployments::{self, DeployOptions};
 use crate::releases::release;
 use crate::support::context::Context;
 use crate::support::failure::invalid;
+use crate::support::follow::Follower;
 use crate::support::plan;
 use crate::support::term::{self, Format};
 
@@ -63,10 +64,8 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
         return set_initial_counts(context, &controller, &app, args, &wanted);
     }
     // The release that is on its way may have other types.
-    if let Some(kind) = wanted.keys().find(|kind| !release.processes.contains_key(*kind) && !args.queue) {
-        let known = Vec::from_iter(release.processes.keys().map(ProcessType::as_str)).join(", ");
-        let text = format!("{} v{} has no process type {kind}; it has {known}", app.name, release.version);
-        return Err(Fault::ProcessTypeNotFound.error(text).into());
+    if !args.queue {
+        need_types(&app, &release, &wanted)?;
     }
     if args.dry_run {
         return plan::show(context, &controller, &app, &NewPlan { scale: wanted, ..NewPlan::default() });
@@ -76,10 +75,20 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
     let when_busy = if args.queue { WhenBusy::Queue } else { WhenBusy::Refuse };
     let request = NewScale { new_processes: wanted, wake, when_busy, ..NewScale::default() };
     let which = [app.id.as_str(), endpoints::CURRENT];
-    let scale = controller.clone().repeating().call(&endpoints::SCALE, &which, &request)?;
-    if args.queue && deployments::is_busy(&controller, &app)? {
-        term::note("the counts change when the running deployment has ended");
-        return if context.format == Format::Json { term::json(&scale) } else { Ok(()) };
+    let before = if args.queue { counts(&controller, &app)? } else { BTreeMap::new() };
+    let mut scale = controller.clone().repeating().call(&endpoints::SCALE, &which, &request)?;
+    let timeout = Duration::from_secs(args.timeout);
+    if args.queue {
+        let is_busy = deployments::is_busy(&controller, &app)?;
+        if is_busy {
+            term::note("the counts change when the running deployment has ended");
+        }
+        let scaled = if args.no_wait { None } else { wait_for_turn(&controller, &app, &request, timeout)? };
+        match scaled {
+            Some(release) => (scale.release, scale.old_processes) = (release, before),
+            None if is_busy => return if context.format == Format::Json { term::json(&scale) } else { Ok(()) },
+            None => {}
+        }
     }
     for (kind, count) in &scale.new_processes {
         let old = scale.old_processes.get(kind).copied().unwrap_or(0);
@@ -89,18 +98,83 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
     }
     scale.notes.iter().for_each(|note| term::note(note));
     if !args.no_wait {
-        wait_for_counts(&controller, &app, &scale.release, &scale.new_processes, Duration::from_secs(args.timeout))?;
+        let started = wait_for_counts(&controller, &app, &scale.release, &scale.new_processes, timeout)?;
+        watch_first_jobs(&controller, &app, &release, &scale, &started, timeout)?;
         let took = os::clock::now().since(start);
         term::note(&format!("scale completed in {}", term::duration(took)));
-        for (kind, count) in &scale.new_processes {
-            let is_first = *count > 0 && scale.old_processes.get(kind).is_none_or(|old| *old == 0);
-            if is_first && kind.as_str() != "web" {
-                term::note(&format!("{kind} has started; `slipway ps --app {}` shows whether it stays up", app.name));
-            }
-        }
     }
     if context.format == Format::Json {
         return term::json(&scale);
+    }
+    Ok(())
+}
+
+/// Wait until the app's deployments have ended, and return the release that then gets the queued counts.
+/// The counts stay queued after the timeout, which is no failure: a script may go on to resume a paused deployment.
+fn wait_for_turn(controller: &Client, app: &App, request: &NewScale, timeout: Duration) -> Result<Option<ReleaseId>> {
+    let sequel = format!("the counts stay queued; `slipway deployments show --app {}` shows the deployment", app.name);
+    let follower = Follower::new(sequel.clone());
+    let id = [app.id.as_str()];
+    loop {
+        let all = follower.poll(|| controller.call(&endpoints::DEPLOYMENTS, &id, &()))?;
+        if all.iter().all(|deployment| deployment.status.is_final()) {
+            break;
+        }
+        if follower.elapsed() >= timeout {
+            term::note(&format!("warning: not scaled after {}: {sequel}", term::duration(timeout)));
+            return Ok(None);
+        }
+    }
+    let release = follower.read(|| controller.call(&endpoints::APP_RELEASE, &id, &()))?;
+    need_types(app, &release, &request.new_processes)?;
+    Ok(Some(release.id))
+}
+
+fn need_types(app: &App, release: &Release, wanted: &BTreeMap<ProcessType, u32>) -> Result<(), ApiError> {
+    let Some(kind) = wanted.keys().find(|kind| !release.processes.contains_key(*kind)) else { return Ok(()) };
+    let known = Vec::from_iter(release.processes.keys().map(ProcessType::as_str)).join(", ");
+    let text = format!("{} v{} has no process type {kind}; it has {known}", app.name, release.version);
+    Err(Fault::ProcessTypeNotFound.error(text))
+}
+
+/// Fail if the first jobs of a type without a health check crash within the app's warm-up time. No deployment has tried them.
+fn watch_first_jobs(
+    controller: &Client,
+    app: &App,
+    release: &Release,
+    scale: &ScaleRequest,
+    started: &[JobId],
+    timeout: Duration,
+) -> Result<()> {
+    let mut untried = Vec::new();
+    for (kind, spec) in &release.processes {
+        let has_jobs = |counts: &BTreeMap<ProcessType, u32>| counts.get(kind).is_some_and(|count| *count > 0);
+        let is_web = kind.as_str() == "web" || kind.as_str().ends_with("-web");
+        let has_port = is_web || !spec.ports.is_empty() || spec.service.is_some();
+        // A Compose service may be meant to exit.
+        let is_unchecked = !has_port && spec.check.is_none() && spec.container.is_none();
+        if is_unchecked && has_jobs(&scale.new_processes) && !has_jobs(&scale.old_processes) {
+            untried.push(kind);
+        }
+    }
+    let warmup = Duration::from_secs(app.rollout.warmup_s.unwrap_or(WARMUP_SECS).into()).min(timeout);
+    if untried.is_empty() || warmup.is_zero() || app.is_system() {
+        return Ok(());
+    }
+    term::note(&format!("checking that the new jobs stay up for {}", term::duration(warmup)));
+    let follower = Follower::new("the new counts stay in effect".to_owned());
+    while follower.elapsed() < warmup {
+        for job in follower.poll(|| controller.call(&endpoints::JOBS, &[app.id.as_str()], &()))? {
+            if started.contains(&job.id)
+                && untried.contains(&&job.process_type)
+                && job.exit_status.is_some_and(|status| status != 0)
+            {
+                let (name, why) = (job_name(&job), job.reason.as_deref().unwrap_or("it failed"));
+                let log = format!("slipway log -t {} --app {}", job.process_type, app.name);
+                let error = Fault::CrashLoop.error(format!("{name} ended just after its start: {why}"));
+                return Err(error.hint(format!("`{log}` shows why; the new counts stay in effect")).into());
+            }
+        }
     }
     Ok(())
 }
@@ -166,14 +240,14 @@ fn show_scale(context: &Context, controller: &Client, app: &App, release: &Relea
     Ok(())
 }
 
-/// Wait until exactly the desired jobs are up, and report each change.
+/// Wait until exactly the desired jobs are up, and report each change. Returns those jobs.
 pub(crate) fn wait_for_counts(
     controller: &Client,
     app: &App,
     release: &ReleaseId,
     wanted: &BTreeMap<ProcessType, u32>,
     limit: Duration,
-) -> Result<()> {
+) -> Result<Vec<JobId>> {
     let mut told: BTreeMap<String, String> = BTreeMap::new();
     let mut last = None;
     let done = os::clock::wait_for(limit, || {
@@ -185,6 +259,7 @@ pub(crate) fn wait_for_counts(
                 return None;
             }
         };
+        last = None;
         let ours = |job: &&Job| job.release.as_ref() == Some(release) && wanted.contains_key(&job.process_type);
         let first = told.is_empty();
         for job in jobs.iter().filter(ours) {
@@ -202,10 +277,11 @@ pub(crate) fn wait_for_counts(
             let up = jobs.iter().filter(of_kind).filter(|job| job.state == "up").count();
             up == *count as usize && there == up
         });
-        exact.then_some(())
+        let up = jobs.iter().filter(ours).filter(|job| job.state == "up");
+        if exact { Some(up.map(|job| job.id.clone()).collect()) } else { None }
     });
     match (done, last) {
-        (Some(()), _) => Ok(()),
+        (Some(up), _) => Ok(up),
         (None, Some(error)) => Err(error.into()),
         (None, None) => {
             let error = Fault::Timeout.error(format!("the jobs are not there after {}", term::duration(limit)));

@@ -1,5 +1,7 @@
 //! `task`: scheduled, sharded and on-demand commands of an app.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use api::controller::{self as endpoints, NewTask, Task as Shown};
 use clap::{Args, Subcommand, ValueEnum};
@@ -11,7 +13,11 @@ use types::{ProcessType, TaskName};
 use crate::jobs::limit;
 use crate::support::context::{Context, named};
 use crate::support::failure::invalid;
+use crate::support::follow::Follower;
 use crate::support::term::{self, Format};
+
+/// The time for which `task run` waits for the scheduler. It covers the election of another one.
+const START_WAIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
 pub(crate) struct Tasks {
@@ -116,14 +122,7 @@ pub(crate) fn task(context: &Context, args: Tasks) -> Result<()> {
             }
         }
         Verb::Set(set) => make(context, &controller, id, *set)?,
-        Verb::Run { name } => {
-            let before = controller.call(&endpoints::TASK, &[id, name.as_str()], &());
-            let is_skipped = before.is_ok_and(|task| task.overlap == Overlap::Skip && !task.live.is_empty());
-            let state = if is_skipped { "is still running, so its policy skips this run" } else { "runs" };
-            let task = controller.call(&endpoints::TASK_RUN, &[id, name.as_str()], &());
-            let task = task.map_err(|error| named(error, "task", name.as_str()))?;
-            told(context, &task, &format!("Task {name} {state}; `slipway log -t task-{name}` shows its output"))?;
-        }
+        Verb::Run { name } => run(context, &controller, id, &name)?,
         Verb::Remove { name } => {
             let gone = controller.call(&endpoints::TASK_DELETE, &[id, name.as_str()], &());
             let gone = gone.map_err(|error| named(error, "task", name.as_str()))?;
@@ -174,6 +173,30 @@ fn make(context: &Context, controller: &Client, app: &str, set: Set) -> Result<(
 fn volume(typed: &str) -> Result<TaskVolume> {
     let (name, path) = typed.split_once(':').ok_or_else(|| invalid(format!("{typed:?} is not NAME:PATH")))?;
     Ok(TaskVolume { name: name.to_owned(), path: path.to_owned() })
+}
+
+/// Ask for a run, and report what the scheduler did with the request.
+fn run(context: &Context, controller: &Client, app: &str, name: &TaskName) -> Result<()> {
+    let path = [app, name.as_str()];
+    let last_run = |task: &Shown| {
+        let live = task.live.iter().map(|run| run.number);
+        live.chain(task.ended.iter().map(|run| run.number)).max().unwrap_or(0)
+    };
+    let before = controller.call(&endpoints::TASK, &path, &()).map_err(|error| named(error, "task", name.as_str()))?;
+    let number = last_run(&before) + 1;
+    let mut task = controller.call(&endpoints::TASK_RUN, &path, &())?;
+    let follower = Follower::new(format!("the run is requested; `slipway task show {name}` shows it"));
+    while last_run(&task) < number && follower.elapsed() < START_WAIT {
+        task = follower.poll(|| controller.call(&endpoints::TASK, &path, &()))?;
+    }
+    let state = if last_run(&task) < number {
+        "is requested, but the scheduler has not started it yet"
+    } else if task.ended.iter().any(|run| run.number == number && run.outcome == Outcome::Skipped) {
+        "is still running, so its policy skips this run"
+    } else {
+        "runs"
+    };
+    told(context, &task, &format!("Task {name} {state}; `slipway log -t task-{name}` shows its output"))
 }
 
 fn told(context: &Context, task: &Shown, text: &str) -> Result<()> {

@@ -29,7 +29,7 @@ pub(crate) struct DeployOptions {
     /// Wait for a running deployment to end, then start
     #[arg(long, conflicts_with = "replace")]
     pub(super) queue: bool,
-    /// Abort a running deployment, then start
+    /// Replace a running deployment with one that has its change and this one
     #[arg(long)]
     pub(super) replace: bool,
     /// Do not wait for the deployment to finish
@@ -131,6 +131,9 @@ enum Verb {
     Abort {
         /// Deployment id or a prefix of it; default: the running one
         id: Option<String>,
+        /// Do not wait until it has rolled back
+        #[arg(long)]
+        no_wait: bool,
     },
     /// Pause a deployment after its current step
     Pause {
@@ -159,7 +162,8 @@ pub(crate) fn deployments(context: &Context, args: Deployments) -> Result<()> {
     }
     let all = controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?;
     let by = AbortDeployment::default();
-    let (endpoint, id, done) = match verb {
+    let waits = matches!(verb, Verb::Abort { no_wait: false, .. });
+    let (endpoint, id, mut done) = match verb {
         Verb::List | Verb::Set { .. } => return list(context, &controller, &app, &all),
         Verb::Show { id } => {
             let active = chosen(&app, &all, id.as_deref());
@@ -167,20 +171,52 @@ pub(crate) fn deployments(context: &Context, args: Deployments) -> Result<()> {
             let one = active.or_else(|error| newest.ok_or(error))?;
             return show(context, &controller, &app, one);
         }
-        Verb::Abort { id } => (&endpoints::DEPLOYMENT_ABORT, id, "is rolling back"),
+        Verb::Abort { id, .. } => (&endpoints::DEPLOYMENT_ABORT, id, "is rolling back"),
         Verb::Pause { id } => {
             (&endpoints::DEPLOYMENT_PAUSE, id, "is paused; `slipway deployments resume` continues it")
         }
         Verb::Resume { id } => (&endpoints::DEPLOYMENT_RESUME, id, "continues"),
     };
     let one = chosen(&app, &all, id.as_deref())?;
-    let now = controller.call(endpoint, &[one.id.as_str()], &by)?;
+    let mut now = controller.call(endpoint, &[one.id.as_str()], &by)?;
+    if now.status == DeploymentStatus::Failed {
+        done = "is cancelled";
+    } else if waits {
+        now = wait_for_rollback(&controller, &app, now)?;
+        done = "is rolled back";
+    }
     if context.format == Format::Json {
         return term::json(&now);
     }
-    let done = if now.status == DeploymentStatus::Failed { "is cancelled" } else { done };
     term::out(&format!("Deployment {} {done}", short(&now)));
     Ok(())
+}
+
+/// Wait for the end of an aborted deployment, so that the app takes the next change.
+fn wait_for_rollback(controller: &Client, app: &App, mut deployment: Deployment) -> Result<Deployment> {
+    let (id, name) = (short(&deployment).to_owned(), &app.name);
+    term::note(&format!("Deployment {id} is rolling back"));
+    let follower =
+        Follower::new(format!("the rollback continues; `slipway deployments show {id} --app {name}` shows it"));
+    while !deployment.status.is_final() {
+        let now = follower.poll(|| controller.call(&endpoints::DEPLOYMENT, &[deployment.id.as_str()], &()))?;
+        if let Some(why) = &now.progress.waiting
+            && now.progress.waiting != deployment.progress.waiting
+        {
+            tell(DeploymentEvent::Waits(why.clone()));
+        }
+        deployment = now;
+    }
+    // A rollback ends at its timeout even if the old jobs are not back.
+    let jobs = follower.read(|| controller.call(&endpoints::JOBS, &[app.id.as_str()], &()))?;
+    let up = jobs.iter().filter(|job| job.state == "up" && job.release == deployment.old_release).count();
+    let wanted: u32 = deployment.old_processes.values().sum();
+    if up < wanted as usize {
+        term::note(&format!(
+            "warning: {up} of the previous release's {wanted} jobs are up; `slipway ps --app {name}` lists them"
+        ));
+    }
+    Ok(deployment)
 }
 
 /// Whether a deployment of the app is running or queued.

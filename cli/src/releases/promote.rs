@@ -78,6 +78,12 @@ pub(crate) fn promote(context: &Context, args: &Promote) -> Result<()> {
         return super::builds::start_for(context, &controller, &target, &new);
     }
     let options = args.options.with(&args.rollout);
+    if options.queue
+        && let Some(pending) = context.coming(&controller, &target)?
+        && controller.call(&endpoints::RELEASE, &[plan.release.as_str()], &())?.artifacts == pending.artifacts
+    {
+        return super::release::follow_pending(context, &controller, &target, &pending, &options);
+    }
     // The release that was shown, even if the source has had another deployment since.
     let new = NewPromotion {
         id: os::entropy::uuid(),

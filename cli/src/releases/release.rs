@@ -7,7 +7,7 @@ use api::controller::{self as endpoints, NewDeployment, NewPlan, NewRelease};
 use appspec::next_release;
 use clap::{Args, Subcommand};
 use rpc::{CallError, Client};
-use types::app::{App, ArtifactKind, Map, ProcessSpec, Release};
+use types::app::{App, ArtifactKind, Deployment, DeploymentStatus, Map, ProcessSpec, Release};
 use types::retention::rollback_target;
 use types::{ApiError, Code, Fault, ProcessType};
 
@@ -158,12 +158,23 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let mut current = context.deployed(&controller, &app)?;
-    // A queued rollback goes back from the release ahead of it.
-    if args.options.queue {
-        current = context.coming(&controller, &app)?.unwrap_or(current);
-    }
     let deployments = controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?;
     let releases = controller.call(&endpoints::APP_RELEASES, &[app.id.as_str()], &())?;
+    let is_coming = |one: &&Deployment| !one.status.is_final() && one.status != DeploymentStatus::RollingBack;
+    if args.options.queue
+        && let Some(last) = deployments.iter().find(is_coming)
+    {
+        let pending = controller.call(&endpoints::RELEASE, &[last.new_release.as_str()], &())?;
+        let is_repeated = match &args.release {
+            Some(wanted) => find(&app, &releases, wanted)?.id == pending.id,
+            None => pending.version <= current.version,
+        };
+        if is_repeated {
+            return follow_pending(context, &controller, &app, &pending, &args.options);
+        }
+        // A queued rollback goes back from the release ahead of it.
+        current = pending;
+    }
     let target = match &args.release {
         Some(wanted) => find(&app, &releases, wanted)?,
         None => rollback_target(&releases, &deployments, Some(&current.id)).ok_or_else(|| {
@@ -240,16 +251,19 @@ pub(crate) fn change(
         }
         // A pending release may fail, so this is still a change. Unless it may follow, the controller refuses it, with advice.
         if after == before && (pending.is_none() || options.follows()) {
-            if let Some(pending) = pending {
+            let mut is_deployed = true;
+            if pending.is_some() {
                 let current = next_release::copy(&app, context.release(controller, &app)?.as_ref(), description);
                 let mut edited = current.clone();
-                if edit(&mut edited).is_err() || edited != current {
-                    term::note(&format!("v{} has this change, and is not deployed yet", pending.version));
-                    return if options.dry_run { Ok(()) } else { made(context, controller, &app, &pending, options) };
-                }
+                is_deployed = edit(&mut edited).is_ok() && edited == current;
             }
-            term::note("nothing to change");
-            return Ok(());
+            let (Some(pending), false) = (&pending, is_deployed) else {
+                term::note("nothing to change");
+                return Ok(());
+            };
+            if !options.replace || !has_queue(controller, &app)? {
+                return follow_pending(context, controller, &app, pending, options);
+            }
         }
         if options.dry_run {
             return plan::show(context, controller, &app, &NewPlan { release: Some(after), ..NewPlan::default() });
@@ -270,6 +284,23 @@ pub(crate) fn change(
             Err(error) => return Err(error.into()),
         }
     }
+}
+
+fn has_queue(controller: &Client, app: &App) -> Result<bool> {
+    let all = controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?;
+    Ok(all.iter().any(|deployment| deployment.progress.queued && !deployment.status.is_final()))
+}
+
+/// End a repeated command with the deployment that has its change already.
+pub(super) fn follow_pending(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    pending: &Release,
+    options: &DeployOptions,
+) -> Result<()> {
+    term::note(&format!("v{} has this change, and is not deployed yet", pending.version));
+    if options.dry_run { Ok(()) } else { made(context, controller, app, pending, options) }
 }
 
 /// One process type of a new release.

@@ -183,6 +183,13 @@ pub(crate) fn routes(context: &Context, args: Routes) -> Result<()> {
                     "unlike its domain, this path is served without TLS too: `slipway route update {route} https_only=on` ends that"
                 ));
             }
+            let routes = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &()).unwrap_or_default();
+            if !route.policy.maintenance && routes.iter().any(|other| other.policy.maintenance) {
+                term::note(&format!(
+                    "warning: this route serves the app, while others are in maintenance; `slipway maintenance on --app {}` includes it",
+                    app.name
+                ));
+            }
             ("Added", route)
         }
         Verb::Update { route, settings, no_certificate } => {

@@ -31,7 +31,7 @@ fn deployment_that_waits_for_a_host_can_be_taken_back() {
     assert_eq!(router.get("waits", "/RELEASE").body, "queued", "the replacement includes the queued change");
     cli.ok("place web disk=ssd --no-wait");
     cli.ok("deployments abort");
-    cli.ok("env set RELEASE=after --queue");
+    cli.ok("env set RELEASE=after");
     assert_eq!(router.get("waits", "/RELEASE").body, "after");
 }
 
@@ -49,7 +49,7 @@ fn canary_gets_its_part_of_the_requests() {
     let part = tried(400);
     assert!((10..100).contains(&part), "{part} of 400 requests for a tenth");
     cli.ok("deployments abort");
-    wait_until("no more requests", LIMIT, || (tried(50) == 0).then_some(()));
+    assert_eq!(tried(100), 0);
 }
 
 #[test]

@@ -4,10 +4,23 @@ use std::io::BufRead as _;
 
 use api::cell::HOSTS;
 use api::controller as endpoints;
+use types::job::{DownReason, JobState};
 
 use crate::host::HOST;
-use crate::world::cli::has;
-use crate::world::{LIMIT, World, refusal};
+use crate::world::cli::{Cli, has};
+use crate::world::{World, refusal};
+
+/// Run a command, and `act` once it has printed `cue`. Returns whether it succeeded, and what it printed after that.
+fn beside(cli: &Cli, line: &str, cue: &str, act: impl FnOnce()) -> (bool, String) {
+    let mut command = cli.command("sh");
+    command.args(["-c", &format!("slipway {line}")]).stderr(std::process::Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut lines = std::io::BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains(cue)), "{line} did not print {cue:?}");
+    act();
+    let text = String::from_iter(lines);
+    (child.wait().unwrap().success(), text)
+}
 
 #[test]
 fn repeated_change_fails_with_the_deployment_that_has_it() {
@@ -18,14 +31,10 @@ fn repeated_change_fails_with_the_deployment_that_has_it() {
     cli.ok("env set BEHAVE=never --no-wait");
     has(&cli.ok("env set KEPT=1 --queue"), &["nothing to change"]);
 
-    let mut command = cli.command("sh");
-    command.args(["-c", "slipway env set BEHAVE=never --queue"]).stderr(std::process::Stdio::piped());
-    let mut child = command.spawn().unwrap();
-    let mut lines = std::io::BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
-    assert!(lines.any(|line| line.contains("is not deployed yet")));
-    cli.ok("deployments abort");
-    has(&String::from_iter(lines), &["(deploy_aborted)"]);
-    assert!(!child.wait().unwrap().success());
+    let (is_ok, text) = beside(&cli, "env set BEHAVE=never --queue", "is not deployed yet", || {
+        cli.ok("deployments abort");
+    });
+    assert!(!is_ok && text.contains("(deploy_aborted)"), "{text}");
 }
 
 #[test]
@@ -39,7 +48,11 @@ fn promotion_and_queued_rollback_count_with_a_running_deployment() {
     cli.ok("deployments set canary=10%:600s");
     cli.ok("promote --from staging --yes --no-wait");
     has(&cli.fails("promote --from staging --yes"), &["(deployment_under_way)"]);
+    has(&cli.ok("promote --from staging --yes --queue --no-wait"), &["v3 has this change"]);
     has(&cli.ok("rollback --queue --no-wait"), &["from v3 to v2"]);
+    for again in ["rollback --queue --no-wait", "rollback v2 --queue --no-wait"] {
+        has(&cli.ok(again), &["v2 has this change"]);
+    }
     has(&cli.ok("deployments"), &["queued"]);
 }
 
@@ -51,9 +64,6 @@ fn task_that_is_still_running_is_not_reported_as_started() {
     cli.ok("task set report -- true");
     cli.ok("env set BEHAVE=never");
     has(&cli.ok("task run report"), &["Task report runs"]);
-    testkit::wait_until("its run", LIMIT, || {
-        world.client.call(&endpoints::TASK, &["blog", "report"], &()).unwrap().live.pop()
-    });
     has(&cli.ok("task run report"), &["skips this run"]);
 }
 
@@ -73,4 +83,82 @@ fn memory_that_a_members_host_lacks_is_refused_before_the_member_stops() {
     };
     has(&refusal(set("3GB")).message, &["h1 has 2048 MB", "not 3072 MB"]);
     assert!(set("2GB").unwrap().deployment.is_some());
+}
+
+#[test]
+fn queued_counts_are_there_when_scale_returns() {
+    let world = World::new();
+    world.blog(1);
+    let cli = world.cli().app("blog");
+    cli.ok("env set BEHAVE=never --no-wait");
+    has(&cli.ok("scale web=2 --queue --timeout 0"), &["warning: not scaled", "stay queued"]);
+    let (is_ok, text) = beside(&cli, "scale web=3 --queue", "when the running deployment has ended", || {
+        cli.ok("deployments abort --no-wait");
+    });
+    assert!(is_ok && text.contains("web: 1 -> 3"), "{text}");
+    assert_eq!(world.jobs("blog").iter().filter(|job| job.state == "up").count(), 3);
+}
+
+#[test]
+fn first_worker_that_crashes_after_its_start_fails_scale() {
+    let world = World::new();
+    world.blog(0);
+    let cli = world.cli().app("blog");
+    cli.ok("deployments set warmup=off");
+    cli.ok("process set mail -- true");
+    cli.ok("scale mail=0");
+    cli.ok("deployments set warmup=60s");
+    let (is_ok, text) = beside(&cli, "scale mail=1", "stay up", || {
+        let job = world.jobs("blog").into_iter().find(|job| job.state == "up").unwrap();
+        crate::host::say(&world.store, job.id.as_str(), JobState::Down(DownReason::Exited { code: 3 }));
+    });
+    assert!(!is_ok && text.contains("slipway log -t mail"), "{text}");
+    cli.ok("scale mail=0");
+    cli.ok("deployments set warmup=1s");
+    has(&cli.ok("scale mail=1"), &["stay up", "scale completed"]);
+}
+
+#[test]
+fn route_that_is_added_during_maintenance_gets_a_warning() {
+    let world = World::new();
+    world.blog(0);
+    let cli = world.cli().app("blog");
+    assert!(!cli.ok("route add one.example.com").contains("maintenance"));
+    cli.ok("maintenance on");
+    has(&cli.ok("route add two.example.com"), &["slipway maintenance on --app blog"]);
+}
+
+#[test]
+fn aborted_change_of_memory_takes_its_connections_back() {
+    let mut world = World::new();
+    controller::install_providers(&world.store).unwrap();
+    world.app("shop");
+    let new = endpoints::NewResource { apps: vec!["shop".into()], ..endpoints::NewResource::default() };
+    let id = world.client.call(&endpoints::RESOURCE_CREATE, &["postgres"], &new).unwrap().id.to_string();
+    let connections =
+        |world: &World| api::datastore::view(&world.store, &id).unwrap().unwrap().wanted.postgres.max_connections;
+    let before = connections(&world);
+    // Without a scheduler, the deployment cannot finish.
+    world.stop_scheduler();
+    let change = endpoints::DatastoreChange::Set([("memory".to_owned(), "4GB".to_owned())].into());
+    let status = world.client.call(&endpoints::DATASTORE_CHANGE, &["postgres", &id], &change).unwrap();
+    assert!(connections(&world) > before);
+    world.cli().app(&id).ok("deployments abort --no-wait");
+    world.start_scheduler();
+    world.ended(&status.deployment.unwrap());
+    assert_eq!(connections(&world), before);
+    has(&world.cli().app("shop").ok("pg set require_tls=on"), &["no primary is running"]);
+}
+
+#[test]
+fn repeated_rollback_goes_back_once_and_replace_passes_the_queue() {
+    let world = World::new();
+    world.blog(1);
+    let cli = world.cli().app("blog");
+    cli.ok("env set STEP=2");
+    cli.ok("env set STEP=3");
+    cli.ok("rollback --settle 600s --no-wait");
+    has(&cli.ok("rollback --queue --no-wait"), &["v2 has this change"]);
+    cli.ok("env set STEP=4 --queue --no-wait");
+    has(&cli.ok("env set STEP=4 --replace"), &["v5 deployed"]);
 }

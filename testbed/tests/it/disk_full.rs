@@ -99,7 +99,7 @@ fn cluster_tenant_who_fills_the_disk_stops_only_himself() {
     // Not the job's own: it would take long to write all that.
     let leave = r#"free=$(df --output=avail -B1M "$0" | tail -1); fallocate -l $((free - 1400))M "$0/filler""#;
     let _ = cluster.inside("sh", &["-c", leave, cluster.path("data").to_str().unwrap()]).ok();
-    let out = greedy.slipway_here(&["scale", "fill=1"]);
+    let out = greedy.slipway_here(&["scale", "fill=1", "--no-wait"]);
     assert_eq!(out.code, 0, "{out}");
 
     let told = testkit::wait_for(ANSWER, || {
