@@ -76,8 +76,3 @@ find_rust() {
   [ "$(printf '%s\n%s\n' "$wanted" "$have" | sort -V | head -n 1)" = "$wanted" ] ||
     die "Rust $have is too old; $wanted or later is needed" "with rustup: rustup update stable"
 }
-
-built_binary() {
-  cargo build --profile quick --package slipway --message-format=json 2>/dev/null </dev/null |
-    sed -n 's/.*"executable":"\([^"]*\/slipway\)".*/\1/p' | tail -n 1
-}
