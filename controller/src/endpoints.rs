@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 mod compose;
 mod connections;
 pub(crate) mod deployments;
+mod etag;
 mod events;
 mod flynn;
 mod follow;

@@ -118,14 +118,17 @@ pub(crate) fn dashboard(context: &Context, args: Dashboard) -> Result<()> {
                 client_id: flags.client_id,
                 groups_claim: flags.groups_claim.unwrap_or_default(),
                 scopes: flags.scopes,
-                rules: match flags.allow.is_empty() {
-                    true => old.as_ref().map(|old| old.rules.clone()).unwrap_or_default(),
-                    false => flags.allow,
-                },
+                rules: flags.allow,
                 trust_addresses: flags.trust_addresses,
                 lapse_days: flags.lapse_days,
             };
-            let status = controller.call(&endpoints::OIDC_SET, &[], &settings)?;
+            let status = controller.edit(&endpoints::OIDC, &endpoints::OIDC_SET, &[], &[], |now| {
+                let mut new = settings.clone();
+                if new.rules.is_empty() {
+                    new.rules = now.settings.map(|now| now.rules).unwrap_or_default();
+                }
+                anyhow::Ok(new)
+            })?;
             let dropped = old.map(|old| dropped_flags(&old, &settings)).unwrap_or_default();
             if !dropped.is_empty() {
                 term::note(&format!(

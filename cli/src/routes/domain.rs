@@ -49,7 +49,7 @@ pub(crate) fn domain(context: &Context, args: Domain) -> Result<()> {
     let controller = context.controller()?;
     let now = match args.verb {
         None => controller.call(&endpoints::DOMAIN, &[], &())?,
-        Some(Verb::Serve(args)) => return serve::serve(context, &controller, args),
+        Some(Verb::Serve(args)) => return serve::serve(context, &controller, &args),
         Some(Verb::Set { domain }) => {
             let asked = DomainMigration { domain: typed(&domain)?, ..DomainMigration::default() };
             let now = controller.clone().repeating().call(&endpoints::DOMAIN_SET, &[], &asked)?;

@@ -38,8 +38,10 @@ pub(crate) fn links(context: &Context, args: Links) -> Result<()> {
     let said = match args.verb.unwrap_or(Verb::List) {
         Verb::List => None,
         Verb::Add { to } => {
-            links.push(to.clone());
-            let set = controller.call(&endpoints::LINKS_SET, &id, &links);
+            let set = controller.edit(&endpoints::LINKS, &endpoints::LINKS_SET, &id, &[], |mut links| {
+                links.push(to.clone());
+                Ok::<_, rpc::CallError>(links)
+            });
             links = set.map_err(|error| named(error, "app", to.as_str()))?;
             let target = controller.call(&endpoints::APP, &[to.as_str()], &());
             let prefix = target.as_ref().map_or(&to, |target| target.service_prefix());
@@ -53,8 +55,10 @@ pub(crate) fn links(context: &Context, args: Links) -> Result<()> {
                         .hint("`slipway link list` lists its links")
                 );
             }
-            links.retain(|link| *link != to);
-            links = controller.call(&endpoints::LINKS_SET, &id, &links)?;
+            links = controller.edit(&endpoints::LINKS, &endpoints::LINKS_SET, &id, &[], |mut links| {
+                links.retain(|link| *link != to);
+                anyhow::Ok(links)
+            })?;
             Some(format!("{} may not connect to {to} any more; open connections stay", app.name))
         }
     };

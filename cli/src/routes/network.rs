@@ -200,17 +200,20 @@ fn remove(list: &mut Vec<String>, entry: &str) -> Result<()> {
     Ok(())
 }
 
-fn edit_cluster(controller: &Client, edit: impl FnOnce(&mut NetworkPolicy) -> Result<()>) -> Result<NetworkPolicy> {
-    let mut policy = controller.call(&endpoints::NETWORK, &[], &())?;
-    edit(&mut policy)?;
-    Ok(controller.call(&endpoints::NETWORK_SET, &[], &policy)?)
+fn edit_cluster(controller: &Client, edit: impl Fn(&mut NetworkPolicy) -> Result<()>) -> Result<NetworkPolicy> {
+    controller.edit(&endpoints::NETWORK, &endpoints::NETWORK_SET, &[], &[], |mut policy| {
+        edit(&mut policy)?;
+        Ok(policy)
+    })
 }
 
-fn edit_app(controller: &Client, app: &AppName, edit: impl FnOnce(&mut AppNetwork) -> Result<()>) -> Result<()> {
-    let network = controller.call(&endpoints::APP_NETWORK, &[app.as_str()], &());
-    let mut network = network.map_err(|error| named(error, "app", app.as_str()))?;
-    edit(&mut network)?;
-    controller.call(&endpoints::APP_NETWORK_SET, &[app.as_str()], &network)?;
+fn edit_app(controller: &Client, app: &AppName, edit: impl Fn(&mut AppNetwork) -> Result<()>) -> Result<()> {
+    let id = [app.as_str()];
+    controller.call(&endpoints::APP, &id, &()).map_err(|error| named(error, "app", app.as_str()))?;
+    controller.edit(&endpoints::APP_NETWORK, &endpoints::APP_NETWORK_SET, &id, &[], |mut network| {
+        edit(&mut network)?;
+        anyhow::Ok(network)
+    })?;
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use api::controller::{self as endpoints, NewCertificate, NewRoute};
 use api::keyring::Confidential;
 use clap::{Args, Subcommand};
 use os::clock::WallTime;
-use rpc::{CallError, Client};
+use rpc::Client;
 use types::ApiError;
 use types::app::App;
 use types::route::{Certificate, Route, RouteKind};
@@ -115,35 +115,32 @@ struct Settings {
 }
 
 impl Settings {
-    fn apply(self, old: NewRoute) -> Result<NewRoute> {
+    fn ocsp(&self) -> Result<Option<String>> {
+        let der = self.ocsp.as_deref().map(input::bytes).transpose().map_err(input::invalid_setting)?;
+        Ok(der.map(|der| data_encoding::BASE64.encode(&der)))
+    }
+
+    /// Apply all settings but the OCSP response.
+    fn apply(&self, old: NewRoute, files: &mut input::Files) -> Result<NewRoute> {
         let certificate = match &self.tls_cert {
             Some(chain) => {
-                let cert = input::setting(chain)?;
-                // Standard input can be read only once.
-                let key_file = self.tls_key.as_ref().filter(|key| *key != chain);
-                let key = key_file.map_or_else(|| Ok(cert.clone()), |key| input::setting(key))?;
+                let cert = files.setting(chain)?;
+                let key = files.setting(self.tls_key.as_ref().unwrap_or(chain))?;
                 Some(NewCertificate { cert: Confidential(cert), key: Confidential(key) })
             }
             None => None,
         };
         Ok(NewRoute {
-            service: self.service.unwrap_or(old.service),
+            service: self.service.clone().unwrap_or(old.service),
             sticky: self.sticky || (old.sticky && !self.no_sticky),
             leader: self.leader || (old.leader && !self.no_leader),
             disable_keep_alives: self.disable_keep_alives || (old.disable_keep_alives && !self.enable_keep_alives),
             drain_backends: (self.drain_backends || self.no_drain_backends).then_some(self.drain_backends),
             policy: match self.policy.is_empty() {
                 true => None,
-                false => Some(policy::apply(&old.policy.unwrap_or_default(), &self.policy)?),
+                false => Some(policy::apply(&old.policy.unwrap_or_default(), &self.policy, files)?),
             },
             certificate,
-            ocsp: self
-                .ocsp
-                .as_deref()
-                .map(input::bytes)
-                .transpose()
-                .map_err(input::invalid_setting)?
-                .map(|der| data_encoding::BASE64.encode(&der)),
             ..old
         })
     }
@@ -174,7 +171,8 @@ pub(crate) fn routes(context: &Context, args: Routes) -> Result<()> {
                 // First, so that a typed `https_only=off` wins.
                 settings.policy.insert(0, "https_only=on".to_owned());
             }
-            let route = controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &settings.apply(new)?)?;
+            let new = settings.apply(NewRoute { ocsp: settings.ocsp()?, ..new }, &mut input::Files::default())?;
+            let route = controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &new)?;
             if route.path != "/"
                 && !route.policy.https_only
                 && find(&controller, &app, &route.domain).is_ok_and(|whole| whole.policy.https_only)
@@ -194,8 +192,14 @@ pub(crate) fn routes(context: &Context, args: Routes) -> Result<()> {
         }
         Verb::Update { route, settings, no_certificate } => {
             let route = find(&controller, &app, &route)?;
-            let new = settings.apply(NewRoute { remove_certificate: no_certificate, ..NewRoute::from(&route) })?;
-            ("Changed", update(&controller, &app, &route, &new)?)
+            let (ocsp, mut files) = (settings.ocsp()?, input::Files::default());
+            let params = [app.id.as_str(), route.kind.as_str(), route.id.as_str()];
+            let query: &[_] = if route.policy.login { &[("open", "1")] } else { &[] };
+            let changed = controller.edit(&endpoints::ROUTE, &endpoints::ROUTE_UPDATE, &params, query, |now| {
+                let old = NewRoute { remove_certificate: no_certificate, ocsp: ocsp.clone(), ..NewRoute::from(&now) };
+                settings.apply(old, &mut files)
+            })?;
+            ("Changed", changed)
         }
         Verb::Remove { route: typed } => {
             let route = find(&controller, &app, &typed)?;
@@ -233,12 +237,6 @@ fn warn_about_login(controller: &Client, app: &App, route: &Route) -> Result<()>
         term::note(&format!("a login needs HTTPS, and {} has no certificate of its own yet", route.domain));
     }
     Ok(())
-}
-
-pub(crate) fn update(controller: &Client, app: &App, route: &Route, new: &NewRoute) -> Result<Route, CallError> {
-    let params = [app.id.as_str(), route.kind.as_str(), route.id.as_str()];
-    let query = Vec::from_iter(route.policy.login.then_some(("open", "1")));
-    controller.call_query(&endpoints::ROUTE_UPDATE, &params, &query, new)
 }
 
 fn list(context: &Context, front: &PublicAddress, routes: &[Route]) -> Result<()> {

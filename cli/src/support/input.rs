@@ -149,6 +149,20 @@ fn typed(name: &str) -> Result<String> {
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
+/// The files of settings that a command has read. It may need one again, and a pipe can be read only once.
+#[derive(Default)]
+pub(crate) struct Files(std::collections::BTreeMap<std::path::PathBuf, String>);
+
+impl Files {
+    /// As [`setting`].
+    pub(crate) fn setting(&mut self, path: &Path) -> Result<String, ApiError> {
+        if !self.0.contains_key(path) {
+            self.0.insert(path.to_owned(), setting(path)?);
+        }
+        Ok(self.0[path].clone())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -20,6 +20,7 @@ use types::app::App;
 use types::route::{ANY_HOST, Route, RouteKind};
 use types::{ApiError, Code, Fault, ServiceName};
 
+use crate::endpoints::etag;
 use crate::limits::{POLICY_BYTES_MAX, WEIGHTS_MAX};
 use crate::records::apps::services;
 use crate::records::change::{Change, json, now_text};
@@ -198,6 +199,7 @@ pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Route, ApiErro
 pub(crate) fn update_by_client(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
     let lacks_login = new.policy.as_ref().is_some_and(|policy| !policy.login);
     if lacks_login && !call.flag("open") && find(controller, call)?.1.policy.login {
+        etag::check(call, || one(controller, call))?;
         let error = Fault::Validation.error("this policy would remove the route's login");
         return Err(error.hint("use a client of the cluster's version, or send the query open=1 to remove it"));
     }
@@ -206,6 +208,7 @@ pub(crate) fn update_by_client(controller: &Controller, call: &Call, new: &NewRo
 
 pub(crate) fn update(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
     let (route, _) = controller.writer.commit(call, || {
+        etag::check(call, || one(controller, call))?;
         let (app, route) = find(controller, call)?;
         check_any_host(call, &route)?;
         let other = |text: &str, now: &str| !text.is_empty() && text != now;

@@ -20,7 +20,7 @@ use crate::endpoints::resources::{self, datastores, operation};
 use crate::endpoints::routes::{self, acme, domain, maintenance, traffic};
 use crate::endpoints::trash;
 use crate::endpoints::volumes::{self, storage};
-use crate::endpoints::{compose, deployments, events, grpc, imports};
+use crate::endpoints::{compose, deployments, etag, events, grpc, imports};
 use crate::records;
 use crate::records::cluster::retention;
 use crate::records::flynn::{self, Listener};
@@ -85,7 +85,7 @@ fn with_sessions(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::SIGN_IN_OPTIONS, |c, _, ()| oidc::options(c))
         .on(&endpoints::SIGN_IN_OIDC_START, |c, _, body| oidc::start(c, &body))
         .on(&endpoints::SIGN_IN_OIDC, |c, call, body| oidc::finish(c, call, &body))
-        .on(&endpoints::OIDC, |c, _, ()| oidc::status(c))
+        .raw(&endpoints::OIDC, |c, _, out| etag::respond(out, &oidc::status(c)?))
         .on(&endpoints::OIDC_SET, oidc::set)
         .on(&endpoints::OIDC_RULE_SET, |c, call, body| oidc::set_rule(c, call, &body))
         .on(&endpoints::OIDC_DELETE, |c, call, ()| oidc::delete(c, call))
@@ -113,10 +113,10 @@ fn with_compose(service: Service<Controller>) -> Service<Controller> {
 fn with_network(service: Service<Controller>) -> Service<Controller> {
     let service = super::cluster::host_loss::with_endpoints(super::cluster::entry::with_endpoints(service));
     super::cluster::host_timeouts::with_endpoints(service)
-        .on(&endpoints::NETWORK, |c, _, ()| network::policy(&c.store))
+        .raw(&endpoints::NETWORK, |c, _, out| etag::respond(out, &network::policy(&c.store)?))
         .on(&endpoints::NETWORK_SET, |c, call, body| network::set_policy(c, call, &body))
         .on(&endpoints::APP_NETWORKS, |c, _, ()| network::of_apps(c))
-        .on(&endpoints::APP_NETWORK, |c, call, ()| network::of_app(c, call))
+        .raw(&endpoints::APP_NETWORK, |c, call, out| etag::respond(out, &network::of_app(c, call)?))
         .on(&endpoints::APP_NETWORK_SET, |c, call, body| network::set_of_app(c, call, &body))
         .on(&endpoints::HOST_PORT_RULE, |c, _, ()| records::routes::ports::rule(&c.store))
         .on(&endpoints::HOST_PORT_RULE_SET, network::set_host_port_rule)
@@ -265,7 +265,7 @@ fn with_flynns(service: Service<Controller>, listener: Listener) -> Service<Cont
             crate::endpoints::flynn::push_elsewhere(c, call, exchange);
             Ok(())
         })
-        .on(&endpoints::ROUTE_TIMEOUTS, |c, _, ()| super::cluster::route_timeouts::get(c))
+        .raw(&endpoints::ROUTE_TIMEOUTS, |c, _, out| etag::respond(out, &super::cluster::route_timeouts::get(c)?))
         .on(&endpoints::ROUTE_TIMEOUTS_SET, super::cluster::route_timeouts::set)
         .on(&endpoints::LOG_RETENTION, |c, _, ()| super::cluster::log_retention::get(c))
         .on(&endpoints::LOG_RETENTION_SET, |c, call, body| super::cluster::log_retention::set(c, call, &body))
@@ -291,7 +291,7 @@ fn with_objects(service: Service<Controller>, listener: Listener) -> Service<Con
         .on(&endpoints::KEEP_SET, |c, call, body| crate::endpoints::cluster::retention::set(c, call, &body))
         .on(&endpoints::AUTOSCALE_SET, |c, call, body| autoscale::set(c, call, &body))
         .on(&endpoints::AUTOSCALE_DELETE, |c, call, ()| autoscale::remove(c, call))
-        .on(&endpoints::LINKS, |c, call, ()| links::list(c, call))
+        .raw(&endpoints::LINKS, |c, call, out| etag::respond(out, &links::list(c, call)?))
         .on(&endpoints::LINKS_SET, |c, call, body| links::set(c, call, &body))
         .on(&endpoints::RELEASE_DELETE, |c, call, ()| releases::delete(c, call))
         .on(&endpoints::VARIABLES, |c, call, ()| history::variables(c, call))
@@ -335,7 +335,7 @@ fn with_objects(service: Service<Controller>, listener: Listener) -> Service<Con
         .on(&endpoints::ALL_ROUTES, |c, call, ()| routes::all(c, call))
         .on(&endpoints::ROUTES, |c, call, ()| routes::list(c, call))
         .on(&endpoints::ROUTE_CREATE, |c, call, body| routes::create(c, call, &body))
-        .on(&endpoints::ROUTE, |c, call, ()| routes::one(c, call))
+        .raw(&endpoints::ROUTE, |c, call, out| etag::respond(out, &routes::one(c, call)?))
         .on(&endpoints::ROUTE_UPDATE, |c, call, body| routes::update_by_client(c, call, &body))
         .on(&endpoints::ROUTE_DELETE, |c, call, ()| routes::delete(c, call))
         .on(&endpoints::MAINTENANCE_SET, maintenance::set)

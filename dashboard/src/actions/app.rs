@@ -145,10 +145,12 @@ pub(super) fn add_domain(request: &Request<'_>, form: &Form) -> Result<Outcome, 
 
 pub(super) fn set_login(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
     let params = [0, 1, 2].map(|index| request.param(index));
-    let mut route = request.api.call(&endpoints::ROUTE, &params, &())?;
-    route.policy.login = form.switch("login").unwrap_or(route.policy.login);
-    route.policy.login_exempt = if route.policy.login { form.list("exempt") } else { Vec::new() };
-    let route = request.api.call_query(&endpoints::ROUTE_UPDATE, &params, &[("open", "1")], &NewRoute::from(&route))?;
+    let route =
+        request.api.edit(&endpoints::ROUTE, &endpoints::ROUTE_UPDATE, &params, &[("open", "1")], |mut route| {
+            route.policy.login = form.switch("login").unwrap_or(route.policy.login);
+            route.policy.login_exempt = if route.policy.login { form.list("exempt") } else { Vec::new() };
+            Ok::<_, ApiError>(NewRoute::from(&route))
+        })?;
     let state = if route.policy.login { "needs a login" } else { "is open to everybody" };
     Ok(Outcome::Done(format!("{} {state}", route.to_string().trim_end_matches('/'))))
 }

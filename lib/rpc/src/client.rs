@@ -18,6 +18,8 @@ use crate::remote::Remote;
 use crate::services;
 use crate::wire::{BODY_BYTES_MAX, Wire, read_bounded};
 
+mod edit;
+
 /// Idle connections kept for the next call.
 const POOL_MAX: usize = 8;
 

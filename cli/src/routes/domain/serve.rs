@@ -45,24 +45,28 @@ pub(crate) fn check(controller: &Client) -> Result<DnsCheck, ApiError> {
     Ok(controller.clone().timeout(Some(CHECK_TIMEOUT)).call(&endpoints::DNS_CHECK, &[], &())?)
 }
 
-pub(super) fn serve(context: &Context, controller: &Client, args: Serve) -> Result<()> {
+pub(super) fn serve(context: &Context, controller: &Client, args: &Serve) -> Result<()> {
     let domain = controller.call(&endpoints::DOMAIN, &[], &())?.domain;
     let before = controller.call(&endpoints::ENTRY, &[], &())?;
-    let EntrySettings { mut domains, mut addresses } = before.settings.clone();
-    for (host, given) in args.addresses {
-        if !before.hosts.iter().any(|known| known.id == host) {
+    for (host, _) in &args.addresses {
+        if !before.hosts.iter().any(|known| known.id == *host) {
             bail!(ApiError::not_found("host", host.as_str()).hint("`slipway status` lists the hosts"));
         }
-        addresses.insert(host, given);
     }
-    addresses.retain(|_, given| !given.is_empty());
-    domains.insert(domain.clone());
-    domains.retain(|_| !args.off);
-    let wanted = EntrySettings { domains, addresses };
-    let status = if wanted == before.settings {
+    let edited = |mut settings: EntrySettings| {
+        settings.addresses.extend(args.addresses.iter().cloned());
+        settings.addresses.retain(|_, given| !given.is_empty());
+        if args.off {
+            settings.domains.clear();
+        } else {
+            settings.domains.insert(domain.clone());
+        }
+        settings
+    };
+    let status = if edited(before.settings.clone()) == before.settings {
         before.clone()
     } else {
-        controller.call(&endpoints::ENTRY_SET, &[], &wanted)?
+        controller.edit(&endpoints::ENTRY, &endpoints::ENTRY_SET, &[], &[], |now| anyhow::Ok(edited(now.settings)))?
     };
     let records = if args.off { Vec::new() } else { status.records(&domain) };
     if context.format == Format::Json {

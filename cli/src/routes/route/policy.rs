@@ -9,6 +9,7 @@ use types::{ApiError, Fault, units};
 
 use crate::jobs::limit::time;
 use crate::support::context::pair;
+use crate::support::input::Files;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unit {
@@ -57,15 +58,14 @@ const KEYS: [(&str, &str, Unit); 27] = [
 const SHOWN_CHARS: usize = 60;
 
 impl Unit {
-    fn parse(self, text: &str) -> Result<Value, ApiError> {
+    fn parse(self, text: &str, files: &mut Files) -> Result<Value, ApiError> {
         let number = |digits: &str, like: &str| {
             let refused = |_| Fault::Validation.error(format!("{text:?} is not {like}"));
             digits.parse::<u64>().map(Value::from).map_err(refused)
         };
         let value = match self {
             Unit::Text => {
-                let file =
-                    text.strip_prefix('@').map(|file| crate::support::input::setting(Path::new(file))).transpose()?;
+                let file = text.strip_prefix('@').map(|file| files.setting(Path::new(file))).transpose()?;
                 return Ok(file.as_deref().map_or(text, str::trim_end).into());
             }
             Unit::List => return Ok(text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()),
@@ -95,7 +95,7 @@ impl Unit {
 }
 
 /// Apply `KEY=VALUE` settings to a policy.
-pub(super) fn apply(policy: &Policy, pairs: &[String]) -> Result<Policy, ApiError> {
+pub(super) fn apply(policy: &Policy, pairs: &[String], files: &mut Files) -> Result<Policy, ApiError> {
     let mut new = pairs.iter().try_fold(policy.clone(), |policy, typed| {
         let (whole, text) = pair(typed)?;
         let (key, name) = whole.split_at(whole.find('.').map_or(whole.len(), |dot| dot + 1));
@@ -109,7 +109,7 @@ pub(super) fn apply(policy: &Policy, pairs: &[String]) -> Result<Policy, ApiErro
             if key == "pages." && Fault::parse(name).is_none() && !matches!(name.parse(), Ok(400..600)) {
                 return Err(wrong(whole, "a page is for a status like 503, or a code like maintenance"));
             }
-            fields.insert(name.to_owned(), unit.parse(text).map_err(|error| wrong(whole, &error.message))?);
+            fields.insert(name.to_owned(), unit.parse(text, files).map_err(|error| wrong(whole, &error.message))?);
         }
         *place = fields.into();
         serde_json::from_value(all).map_err(|error| wrong(whole, &error.to_string()))
@@ -146,6 +146,10 @@ pub(super) fn rows(policy: &Policy) -> Vec<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn apply(policy: &Policy, pairs: &[String]) -> Result<Policy, ApiError> {
+        super::apply(policy, pairs, &mut Files::default())
+    }
 
     #[test]
     fn every_setting_is_shown_as_it_was_typed_and_can_be_taken_back() {

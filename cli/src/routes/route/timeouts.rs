@@ -29,14 +29,16 @@ pub(super) fn run(context: &Context, args: &Timeouts) -> Result<()> {
         );
     }
     let controller = context.controller()?;
-    let mut timeouts = controller.call(&endpoints::ROUTE_TIMEOUTS, &[], &())?;
-    if is_change {
-        let changed = ClientTimeouts {
-            header_timeout_ms: args.header.unwrap_or(timeouts.header_timeout_ms),
-            keepalive_timeout_ms: args.keepalive.unwrap_or(timeouts.keepalive_timeout_ms),
-        };
-        timeouts = controller.call(&endpoints::ROUTE_TIMEOUTS_SET, &[], &changed)?;
-    }
+    let timeouts = if is_change {
+        controller.edit(&endpoints::ROUTE_TIMEOUTS, &endpoints::ROUTE_TIMEOUTS_SET, &[], &[], |old| {
+            anyhow::Ok(ClientTimeouts {
+                header_timeout_ms: args.header.unwrap_or(old.header_timeout_ms),
+                keepalive_timeout_ms: args.keepalive.unwrap_or(old.keepalive_timeout_ms),
+            })
+        })?
+    } else {
+        controller.call(&endpoints::ROUTE_TIMEOUTS, &[], &())?
+    };
     if context.format == Format::Json {
         return term::json(&timeouts);
     }

@@ -33,6 +33,7 @@ use types::{ApiError, Code};
 use self::claims::Claims;
 use super::delegation;
 use super::sessions::Applicant;
+use crate::endpoints::etag;
 use crate::limits::{LAPSE_DAYS_MAX, OIDC_REQUESTS_MAX, OIDC_RULES_MAX};
 use crate::records::change::{Change, json};
 use crate::records::dashboard::{self, secure_host};
@@ -386,7 +387,11 @@ fn put(record: &OidcRecord) -> Change {
 
 fn store(controller: &Controller, call: &Call, mut record: OidcRecord) -> Result<(), ApiError> {
     secrets::seal_texts(controller, OIDC_OWNER, std::iter::once(&mut record.settings.client_secret.0))?;
-    controller.writer.commit(call, || Ok((put(&record), ()))).map(drop)
+    controller.writer.commit(call, || {
+        etag::check(call, || status(controller))?;
+        Ok((put(&record), ()))
+    })?;
+    Ok(())
 }
 
 /// `DELETE /oidc`

@@ -8,6 +8,7 @@ use types::access::Role;
 use types::app::App;
 use types::{ApiError, AppId, AppName, Code};
 
+use crate::endpoints::etag;
 use crate::limits::LINKS_MAX;
 use crate::records::change::{Change, json};
 use crate::records::state::Controller;
@@ -42,6 +43,7 @@ pub(crate) fn set(controller: &Controller, call: &Call, requested: &[AppName]) -
         return Err(ApiError::invalid("links", &format!("names more than {LINKS_MAX} apps")));
     }
     let ((linked, hidden), _) = controller.writer.commit(call, || {
+        etag::check(call, || list(controller, call))?;
         let app = controller.app(call.param(0))?.value;
         let (before, hidden) = current(controller, call, &app)?;
         let mut linked = hidden.clone();

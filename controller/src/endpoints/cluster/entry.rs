@@ -11,6 +11,7 @@ use rpc::Client;
 use rpc_server::serve::{Call, Service};
 use types::ApiError;
 
+use crate::endpoints::etag;
 use crate::records::change::{Change, json};
 use crate::records::cluster::hosts;
 use crate::records::state::Controller;
@@ -24,7 +25,11 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {
     service
-        .on(&endpoints::ENTRY, |c, _, ()| Ok(EntryStatus::read(&c.store)?))
+        .raw(&endpoints::ENTRY, |c, _, exchange| {
+            let status = EntryStatus::read(&c.store)?;
+            exchange.add_header("ETag", &etag::of(&status.settings));
+            exchange.json(200, &status)
+        })
         .on(&endpoints::ENTRY_SET, |c, call, new| set(c, call, &new))
         .on(&endpoints::DNS_CHECK, |c, _, ()| {
             let daemon = Client::socket(&api::paths::host_socket(&c.run_dir)).timeout(Some(CHECK_TIMEOUT));
@@ -71,6 +76,7 @@ fn set(controller: &Controller, call: &Call, new: &EntrySettings) -> Result<Entr
         hosts::need_failover(&controller.store, "the name server")?;
     }
     controller.writer.commit(call, || {
+        etag::check(call, || Ok(EntryStatus::read(&controller.store)?.settings))?;
         let change = Change::new().with(|txn| SETTINGS.put_in(txn, &[LATEST], &new));
         Ok((change.tell(None, "entry", "cluster", json(&new)), ()))
     })?;

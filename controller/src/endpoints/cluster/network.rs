@@ -15,6 +15,7 @@ use types::encryption::{Encryption, EncryptionStatus};
 use types::network::{AppNetwork, NetworkPolicy};
 use types::{ApiError, Fault};
 
+use crate::endpoints::etag;
 use crate::records::change::{Change, json};
 use crate::records::state::Controller;
 
@@ -26,7 +27,10 @@ pub(crate) fn policy(store: &StoreClient) -> Result<NetworkPolicy, ApiError> {
 /// `PUT /network`
 pub(crate) fn set_policy(controller: &Controller, call: &Call, new: &NetworkPolicy) -> Result<NetworkPolicy, ApiError> {
     let policy = validate::network_policy(new)?;
-    controller.writer.commit(call, || Ok((put_policy(&policy), ())))?;
+    controller.writer.commit(call, || {
+        etag::check(call, || self::policy(&controller.store))?;
+        Ok((put_policy(&policy), ()))
+    })?;
     Ok(policy)
 }
 
@@ -63,6 +67,7 @@ pub(crate) fn set_of_app(controller: &Controller, call: &Call, new: &AppNetwork)
     let reserved: Vec<u16> = ports.flat_map(|port| [port, port.saturating_add(1)]).collect();
     let network = validate::app_network(new, &reserved)?;
     controller.writer.commit(call, || {
+        etag::check(call, || of_app(controller, call))?;
         let app = controller.app(call.param(0))?.value;
         if app.is_system() {
             return Err(Fault::PartOfPlatform.error(format!("network policy does not apply to {}", app.name)));

@@ -6,6 +6,7 @@ use rpc_server::serve::Call;
 use types::ApiError;
 use types::route::ClientTimeouts;
 
+use crate::endpoints::etag;
 use crate::records::change::{Change, json};
 use crate::records::state::Controller;
 
@@ -18,6 +19,7 @@ pub(crate) fn get(controller: &Controller) -> Result<ClientTimeouts, ApiError> {
 pub(crate) fn set(controller: &Controller, call: &Call, timeouts: ClientTimeouts) -> Result<ClientTimeouts, ApiError> {
     timeouts.check()?;
     controller.writer.commit(call, || {
+        etag::check(call, || get(controller))?;
         let change = Change::new().with(|txn| TIMEOUTS.put_in(txn, &[TIMEOUTS_ROW], &timeouts));
         Ok((change.tell(None, "route_timeouts", TIMEOUTS_ROW, json(&timeouts)), ()))
     })?;
