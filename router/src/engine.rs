@@ -222,6 +222,11 @@ impl Engine {
         state.ports.missing.clone()
     }
 
+    /// The lowest port of a TCP route that could not be bound.
+    pub(crate) fn missing_port(&self) -> Option<u16> {
+        self.state().ports.missing.first().copied()
+    }
+
     pub(crate) fn sockets(&self) -> Vec<Arc<mio::net::TcpListener>> {
         self.state().ports.sockets()
     }

@@ -85,6 +85,7 @@ pub(crate) fn apply(engine: &Engine, store: &StoreClient, revision: u64) -> Appl
         return Applied::without("start");
     }
     let applied = Applied::of_watches(store, revision, left());
+    let applied = Applied { missing_ports: engine.mend(), ..applied };
     if applied.behind.is_empty() && !engine.flush(left()) {
         return Applied::without("workers");
     }

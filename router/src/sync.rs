@@ -284,9 +284,9 @@ impl Reporter {
     fn run(mut self, progress_changed: &Receiver<()>, begin: Vec<SyncSender<()>>) {
         let Some(keeper) = self.first_lease() else { return };
         let quick = self.store.clone().retry_timeout(Duration::from_millis(500));
-        let (mut is_open, mut reported): (bool, Option<(Progress, LeaseId)>) = (false, None);
+        let (mut is_open, mut reported): (bool, Option<(Observer, LeaseId)>) = (false, None);
         // From here on, a host that stops an instance waits for this router.
-        while !self.report(&quick, Progress::default(), keeper.id()) {
+        while !self.report(&quick, Observer::default(), keeper.id()) {
             if self.shutdown.wait_for(REPORT_GAP) {
                 return;
             }
@@ -305,7 +305,8 @@ impl Reporter {
                 Ok(()) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            let (progress, lease) = (self.engine.progress(), keeper.id());
+            let (Progress { seen, drained, .. }, lease) = (self.engine.progress(), keeper.id());
+            let progress = Observer { seen, drained, missing_port: self.engine.missing_port() };
             // Before the first listing there is nothing to report, nor when all workers have ended.
             is_due = progress.seen > 0 && progress.seen < u64::MAX && reported != Some((progress, lease));
             if is_due && os::clock::now() >= report_at {
@@ -344,8 +345,7 @@ impl Reporter {
         self.observers.0
     }
 
-    fn report(&self, store: &StoreClient, progress: Progress, lease: LeaseId) -> bool {
-        let row = Observer { seen: progress.seen, drained: progress.drained };
+    fn report(&self, store: &StoreClient, row: Observer, lease: LeaseId) -> bool {
         let done = OBSERVERS.put(store, &[&self.id], &row, Some(lease));
         if let Err(error) = &done {
             log::debug!(error:% = chain(error); "progress not reported; trying again");

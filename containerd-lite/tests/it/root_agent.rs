@@ -423,7 +423,9 @@ fn root_routers_are_waited_for_at_both_ends_of_a_service() {
     }
     let bench = Bench::start("agent-barrier");
     let observe = |seen, drained| {
-        OBSERVERS.put(&bench.store.client, &["router"], &Observer { seen, drained }, None).expect("observe")
+        OBSERVERS
+            .put(&bench.store.client, &["router"], &Observer { seen, drained, missing_port: None }, None)
+            .expect("observe")
     };
     let instance =
         || INSTANCES.list(&bench.store.client, &["blog-web"]).expect("list the instances").0.into_iter().next();

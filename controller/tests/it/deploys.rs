@@ -260,7 +260,7 @@ fn scale_is_complete_when_the_jobs_are_there() {
 impl World {
     /// Have a router say that it has seen all instances up to a revision.
     fn router_has_seen(&self, seen: u64) {
-        OBSERVERS.put(&self.store, &["h1-00000000-r0"], &Observer { seen, drained: 0 }, None).unwrap();
+        OBSERVERS.put(&self.store, &["h1-00000000-r0"], &Observer { seen, ..Observer::default() }, None).unwrap();
     }
 
     fn draining(&self) -> Row<Instance> {

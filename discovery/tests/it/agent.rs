@@ -133,7 +133,9 @@ fn barrier_waits_for_every_observer_that_lives() {
     assert_eq!(host.agent.wait_seen(revision, LIMIT), Waited::All, "nobody routes");
 
     let report = |id: &str, seen, drained| {
-        OBSERVERS.put(&store.client, &[id], &Observer { seen, drained }, Some(host.lease.id())).unwrap();
+        OBSERVERS
+            .put(&store.client, &[id], &Observer { seen, drained, missing_port: None }, Some(host.lease.id()))
+            .unwrap();
     };
     report("h1-router", revision, 0);
     assert_eq!(host.agent.wait_seen(revision, LIMIT), Waited::All);

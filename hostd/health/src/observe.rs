@@ -106,6 +106,10 @@ fn objects(
     if hosts.len() < cluster.hosts.len() {
         present.extend(gaps.allow(&["host/"], api::cell::PRESENCE.select(store, |row| Some(row.value.host)))?);
     }
+    let newest = *gaps.allow(&["router/"], tables.newest_instance.get(store))?;
+    let observers = gaps.allow(&["router/"], OBSERVERS.list(store, &[]))?.0;
+    let routers =
+        Vec::from_iter(observers.iter().filter_map(|row| Some((JobId::parse(&row.id).ok()?.host()?, row.value))));
     Ok(Objects {
         read_ms,
         present,
@@ -114,7 +118,15 @@ fn objects(
         // A daemon of an earlier version does not let the controller read these rows.
         has_interrupted_upgrade: api::upgrade::is_interrupted(store).unwrap_or(false),
         without_router: gaps.allow(&["router/"], without_router(store, &formations, &hosts))?,
-        router_behind: gaps.allow(&["router/"], router_behind(store, tables))?,
+        router_behind: routers
+            .iter()
+            .filter(|(_, router)| router.seen < newest)
+            .map(|(host, _)| host.clone())
+            .into_set(),
+        missing_ports: routers
+            .iter()
+            .filter_map(|(host, router)| Some((host.clone(), router.missing_port?)))
+            .into_map(),
         lacks_scheduler: lacks_scheduler(store, &formations)?,
         datastores: gaps.allow(&["datastore/"], api::datastore::views(store))?,
         starting: gaps.allow(&["datastore/"], starting(store))?,
@@ -184,12 +196,6 @@ fn without_router(
     let is_everywhere =
         routers.any(|router| router.template.spec.app_name.as_str() == "router" && router.template.tags.is_empty());
     Ok(hosts.iter().map(|host| &host.id).filter(|id| is_everywhere && !reporting.contains(*id)).cloned().into_set())
-}
-
-fn router_behind(store: &StoreClient, tables: &Tables) -> Result<BTreeSet<HostId>, StoreError> {
-    let newest = *tables.newest_instance.get(store)?;
-    let behind = OBSERVERS.list(store, &[])?.0.into_iter().filter(|row| row.value.seen < newest);
-    Ok(behind.filter_map(|row| JobId::parse(&row.id).ok()?.host()).into_set())
 }
 
 /// A scheduler that is frozen or does not start loses its row as the leader.

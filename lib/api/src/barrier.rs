@@ -52,6 +52,8 @@ pub struct Applied {
     pub behind: BTreeSet<String>,
     /// The revision of the last row that was derived from a change, such as the host's readiness for visitors.
     pub derived: u64,
+    /// The ports of TCP routes on which a router cannot listen.
+    pub missing_ports: BTreeSet<u16>,
 }
 
 impl Applied {
@@ -60,14 +62,14 @@ impl Applied {
     pub fn of_watches(store: &StoreClient, revision: u64, limit: Duration) -> Applied {
         match store.await_applied(revision, limit) {
             Ok(derived) => Applied { derived, ..Applied::default() },
-            Err(behind) => Applied { behind: behind.into_iter().map(str::to_owned).into_set(), derived: 0 },
+            Err(behind) => Applied { behind: behind.into_iter().map(str::to_owned).into_set(), ..Applied::default() },
         }
     }
 
     /// The response of a process in which this part has not confirmed the revision.
     #[must_use]
     pub fn without(part: &str) -> Applied {
-        Applied { behind: [part.to_owned()].into(), derived: 0 }
+        Applied { behind: [part.to_owned()].into(), ..Applied::default() }
     }
 }
 
@@ -184,24 +186,28 @@ pub fn apply_on_host(run_dir: &Path, revision: u64, own: impl FnOnce() -> Applie
         let ask = || routers.iter().find_map(|socket| ask_router(socket, revision).err());
         let asking = os::thread::scoped(scope, "barrier", ask);
         let mut applied = own();
-        let behind = asking.ok().and_then(|thread| thread.join().ok()).unwrap_or(Some(ROUTER));
-        applied.behind.extend(behind.map(str::to_owned));
+        let behind = asking.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(|| Some(ROUTER.to_owned()));
+        applied.behind.extend(behind);
         applied
     })
 }
 
 /// The error is the router's name in a warning. One that has ended serves nothing, and one that starts later reads the current state.
-fn ask_router(socket: &Path, revision: u64) -> Result<(), &'static str> {
+fn ask_router(socket: &Path, revision: u64) -> Result<(), String> {
     let has_ended = || {
         let refusal =
             os::stream::connect(socket).map_err(|source| CallError::Connect { target: socket.to_owned(), source });
         refusal.is_err_and(|error| is_absent(&error))
     };
     match Client::socket(socket).timeout(Some(WAIT + MARGIN)).call(&APPLY, &[], &revision) {
-        Ok(applied) if applied.behind.is_empty() => Ok(()),
-        Err(error) if error.code() == Some(Code::NoSuchEndpoint) => Err("router of an earlier version"),
+        Ok(applied) if applied.behind.is_empty() && applied.missing_ports.is_empty() => Ok(()),
+        Ok(applied) if applied.behind.is_empty() => {
+            let ports = Vec::from_iter(applied.missing_ports.iter().map(u16::to_string)).join(", ");
+            Err(format!("{ROUTER}, which has all changes but cannot listen on TCP port {ports}"))
+        }
+        Err(error) if error.code() == Some(Code::NoSuchEndpoint) => Err("router of an earlier version".to_owned()),
         Err(_) if has_ended() => Ok(()),
-        _ => Err(ROUTER),
+        _ => Err(ROUTER.to_owned()),
     }
 }
 

@@ -80,6 +80,9 @@ pub struct Observer {
     pub seen: u64,
     /// Has no request in flight to any instance that was draining or gone at or before this revision.
     pub drained: u64,
+    /// The lowest port of a TCP route on which a router cannot listen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_port: Option<u16>,
 }
 
 /// The load of services, by service and the observer's job id, under the observer's lease. A row is written after a

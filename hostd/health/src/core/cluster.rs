@@ -244,6 +244,15 @@ fn platform(seen: &Observation, report: &mut Report) {
         let found = Found::new(format!("router/{host}"), Fault::RouterBehind, subject, Critical, &evidence);
         all.push(found.only_after(ROUTER_BEHIND_MS).effect_if(is_host_failing(host)));
     }
+    for (host, port) in &objects.missing_ports {
+        let subject = unowned("host", host.as_str());
+        let evidence =
+            format!("the router of {host} cannot listen on port {port}, so that TCP route does not work there");
+        let found = Found::new(format!("router/{host}/port"), Fault::PortInUse, subject, Critical, &evidence);
+        all.push(found.next(format!(
+            "`ss -ltnp sport = :{port}` on {host} names the program that has it; stop that, or remove the route"
+        )));
+    }
     if objects.lacks_scheduler {
         let evidence = "no scheduler leads, so no job is placed or replaced";
         let next = "`slipway host ps` lists the scheduler's job on each host, and `slipway host log ID` prints its log";

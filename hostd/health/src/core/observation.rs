@@ -91,6 +91,8 @@ pub struct Objects {
     pub has_interrupted_upgrade: bool,
     /// Hosts whose router has not applied the latest change of instances.
     pub router_behind: BTreeSet<HostId>,
+    /// Hosts whose router cannot listen on the port of a TCP route, with the lowest such port.
+    pub missing_ports: BTreeMap<HostId, u16>,
     /// Whether a scheduler should run, and none leads.
     pub lacks_scheduler: bool,
     /// The datastores.

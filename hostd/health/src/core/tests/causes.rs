@@ -152,3 +152,8 @@ fn timeout_neither_makes_a_host_down_nor_its_network_fine() {
     seen.probes.as_mut().unwrap()[0].probes[0].name = api::probes::SETUP.to_owned();
     assert!(!check(&seen).has_checked("network"));
 }
+
+#[test]
+fn port_that_a_router_lacks_alerts() {
+    assert_eq!(alerting(|seen| objects(seen).missing_ports = [(id("one"), 3005)].into()), [Fault::PortInUse]);
+}
