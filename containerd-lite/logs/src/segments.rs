@@ -234,6 +234,32 @@ impl Reader {
         Ok(Position { number, offset })
     }
 
+    /// The position of the first of the last records that are from `since_ms` or later. `None` if the log ends before that.
+    ///
+    /// # Errors
+    /// If the directory cannot be read.
+    pub fn since(dir: &Path, since_ms: u64) -> Result<Option<Position>, SegmentError> {
+        let since = std::time::UNIX_EPOCH + std::time::Duration::from_millis(since_ms);
+        let mut first = None;
+        for number in numbers(dir)?.into_iter().rev() {
+            let path = path(dir, number);
+            if !fs::metadata(&path).and_then(|file| file.modified()).is_ok_and(|time| time >= since) {
+                break;
+            }
+            let Ok(content) = fs::read(&path) else { break };
+            let mut offset = content.len() as u64;
+            for line in content.split_inclusive(|byte| *byte == b'\n').rev() {
+                offset -= line.len() as u64;
+                match line.strip_suffix(b"\n").and_then(crate::lines::parse) {
+                    Some(record) if record.time_ms < since_ms => return Ok(first),
+                    Some(_) => first = Some(Position { number, offset }),
+                    None => {}
+                }
+            }
+        }
+        Ok(first)
+    }
+
     /// The current position.
     #[must_use]
     pub fn position(&self) -> Position {

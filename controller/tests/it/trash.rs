@@ -85,9 +85,11 @@ pub(crate) fn furnish(world: &World, extra_routes: usize) -> impl Fn(&World) -> 
     |world| {
         let parts = ["routes", "links", "network", "repository", "tasks", "releases", "release", "deployments"];
         let mut all = Vec::from_iter(parts.map(|part| get(world, &format!("/apps/blog/{part}"))));
-        all.extend(
-            ["/sinks", "/providers/pg/resources/own", "/providers/pg/resources/shared"].map(|path| get(world, path)),
-        );
+        // That time tells the hosts from which line on a sink is back.
+        let mut sinks = get(world, "/sinks");
+        sinks[0]["updated_at"] = Value::Null;
+        all.push(sinks);
+        all.extend(["/providers/pg/resources/own", "/providers/pg/resources/shared"].map(|path| get(world, path)));
         all
     }
 }
@@ -109,7 +111,10 @@ fn undeleted_app_is_back_whole() {
     let used = refusal(world.client.call(&endpoints::RESOURCE_SET, &["pg", "own"], &KnownResource::default()));
     assert!(used.message.contains("is in the trash"), "{used}");
 
-    assert_eq!(undelete(&admin, &id, "", "").unwrap().notes, [""; 0]);
+    let notes = undelete(&admin, &id, "", "").unwrap().notes;
+    assert!(notes.len() == 1 && notes[0].contains("gets the lines from now on"), "{notes:?}");
+    let sink = &get(&world, "/sinks")[0];
+    assert_ne!(sink["updated_at"], sink["created_at"]);
     assert_eq!(read(&world), before);
     world.wait_up("blog", &release, 2);
     assert_eq!(admin.call(&endpoints::APP, &["blog"], &()).unwrap().id.as_str(), id);

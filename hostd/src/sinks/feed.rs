@@ -61,8 +61,9 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// Resume from the saved positions. Without any, the sink is new, and gets only later lines.
-    pub(super) fn open(host: &HostId, app: Option<AppId>, file: PathBuf, index: &Index) -> Feed {
+    /// Resume from the saved positions. Without any, the sink is new, and gets the lines since it was added.
+    /// That may be long ago, if this host was cut off.
+    pub(super) fn open(host: &HostId, app: Option<AppId>, added_ms: Option<u64>, file: PathBuf, index: &Index) -> Feed {
         let text = os::file::read_if_exists(&file).ok().flatten();
         let saved: Option<Positions> = text.and_then(|text| serde_json::from_slice(&text).ok());
         let sources = BTreeMap::new();
@@ -79,7 +80,7 @@ impl Feed {
             save_at,
         };
         let Some(saved) = saved else {
-            index.entries.values().for_each(|entry| feed.add_from_end(entry));
+            index.entries.values().for_each(|entry| feed.add_since(entry, added_ms));
             return feed;
         };
         let logs = index.entries.values().map(|entry| &entry.log);
@@ -114,11 +115,17 @@ impl Feed {
     }
 
     /// Adds a log that is older than the sink. Its earlier lines are neither sent nor missed, even if their files are gone.
-    fn add_from_end(&mut self, entry: &Entry) {
-        if entry.archived_at.is_some() {
+    fn add_since(&mut self, entry: &Entry, added_ms: Option<u64>) {
+        if self.origin(&entry.log).is_none() {
+            return;
+        }
+        let end = Reader::end(entry.log.dir()).unwrap_or_default();
+        if let Some(position) = added_ms.and_then(|ms| Reader::since(entry.log.dir(), ms).ok().flatten()) {
+            self.add(&entry.log, position);
+        } else if entry.archived_at.is_some() {
             self.skipped.insert(entry.log.job.clone());
-        } else if self.origin(&entry.log).is_some() {
-            self.add(&entry.log, Reader::end(entry.log.dir()).unwrap_or_default());
+        } else {
+            self.add(&entry.log, end);
             self.sources.entry(entry.log.job.clone()).and_modify(|source| source.drained = entry.end.max(source.end));
         }
     }

@@ -102,12 +102,19 @@ pub(super) struct Sender {
 impl Sender {
     pub(super) fn new(shared: &Arc<Shared>, row: &Row<Sink>, file: PathBuf) -> Sender {
         shared.states.add(row.value.id.as_str(), row.created);
+        let added = row.value.updated_at.as_deref().and_then(os::clock::WallTime::parse);
         Sender {
             shared: Arc::clone(shared),
             id: row.value.id.clone(),
             created: row.created,
             opened: None,
-            feed: Feed::open(&shared.host, row.value.app.clone(), file, &shared.index()),
+            feed: Feed::open(
+                &shared.host,
+                row.value.app.clone(),
+                added.map(os::clock::WallTime::unix_millis),
+                file,
+                &shared.index(),
+            ),
             connection: None,
             app_name: None,
             waiting_since: None,

@@ -320,7 +320,9 @@ fn restore_sink(controller: &Controller, sink: Sink) -> Result<Noted, ApiError> 
         let note = format!("log sink {} was left out: its id is taken, or the app has too many sinks", sink.id);
         return Ok((Change::new(), vec![note]));
     }
-    Ok((sinks::add(controller, &secrets::open_sink(controller, sink)?)?, Vec::new()))
+    let note =
+        format!("log sink {} gets the lines from now on, without any that were waiting at the deletion", sink.id);
+    Ok((sinks::add_again(controller, secrets::open_sink(controller, sink)?)?, vec![note]))
 }
 
 /// Runs that were due while the app was deleted are skipped.

@@ -24,6 +24,11 @@ pub(crate) fn of(store: &StoreClient, app: Option<&AppId>) -> Result<Vec<Row<Sin
     index::rows(store, &SINKS, &SINKS_BY_APP, &app_key(app))
 }
 
+/// The change that brings a sink back. Hosts send the lines since its last update, and have forgotten which earlier ones they sent.
+pub(crate) fn add_again(controller: &Controller, sink: Sink) -> Result<Change, ApiError> {
+    add(controller, &Sink { updated_at: Some(crate::records::change::now_text()), ..sink })
+}
+
 /// The change that adds a sink, sealed.
 pub(crate) fn add(controller: &Controller, sink: &Sink) -> Result<Change, ApiError> {
     let (id, kept) = (sink.id.as_str(), secrets::seal_sink(controller, sink.clone())?);

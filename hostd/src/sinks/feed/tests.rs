@@ -7,6 +7,8 @@ use serde_json::json;
 
 use super::*;
 
+const ADDED_MS: u64 = 1_000;
+
 struct Host {
     dir: testkit::TempDir,
     index: Index,
@@ -33,7 +35,13 @@ impl Host {
 
     fn feed(&mut self) -> Feed {
         self.refresh();
-        Feed::open(&"h".parse().unwrap(), "blog".parse().ok(), self.dir.path().join("positions"), &self.index)
+        Feed::open(
+            &"h".parse().unwrap(),
+            "blog".parse().ok(),
+            Some(ADDED_MS),
+            self.dir.path().join("positions"),
+            &self.index,
+        )
     }
 
     /// The unsent messages, and the bytes that were lost.
@@ -122,4 +130,12 @@ fn new_sink_neither_gets_nor_misses_the_lines_of_earlier_jobs() {
     host.remove("h-deleted");
     let mut feed = host.feed();
     assert_eq!(host.drain(&mut feed), (vec![], 0));
+}
+
+#[test]
+fn host_that_learns_of_a_sink_late_sends_the_lines_since_it_was_added() {
+    let mut host = Host::new();
+    host.job("h-a", "blog").append(b"999 oF before\n1000 oF cut off\n1001 oF still\n").unwrap();
+    let mut feed = host.feed();
+    assert_eq!(host.drain(&mut feed), (vec!["cut off".into(), "still".into()], 0));
 }
