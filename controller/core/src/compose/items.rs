@@ -283,3 +283,33 @@ impl Item {
         })
     }
 }
+
+/// Warnings of the routes that the file does not name, and that lack its login, password or `url: false` for the app's own URL.
+/// `domain set` and `rename` leave such routes behind.
+pub(super) fn ways_around(member: &Member, wanted: &[Item], has_url: Option<bool>) -> Vec<String> {
+    let is_whole_domain = |route: &RouteSettings| route.kind == RouteKind::Http && route.path.is_empty();
+    let own = wanted.iter().find_map(|item| match item {
+        Item::Route(route) if route.domain.is_empty() && is_whole_domain(route) => Some(&route.policy),
+        _ => None,
+    });
+    let mut notes = Vec::new();
+    for item in member.items.iter().filter(|item| wanted.iter().all(|named| named.key() != item.key())) {
+        let Item::Route(route) = item else { continue };
+        if route.domain.is_empty() || !is_whole_domain(route) {
+            continue;
+        }
+        let lack = match own {
+            Some(own) if own.login && !route.policy.login => "without the login",
+            Some(own) if own.password_sha256.is_some() && own.password_sha256 != route.policy.password_sha256 => {
+                "without this password"
+            }
+            None if has_url == Some(false) => "although `url` is false",
+            _ => continue,
+        };
+        let (domain, app) = (&route.domain, &member.app.name);
+        notes.push(format!(
+            "warning: {domain} still leads to it {lack}; `slipway route remove {domain} --app {app}` ends that"
+        ));
+    }
+    notes
+}

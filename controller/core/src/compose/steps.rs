@@ -380,6 +380,9 @@ impl ServicePlan {
             );
             return Err(error.hint("give the route a `domain`, or the service an HTTP port"));
         }
+        if let Some(member) = inputs.member() {
+            self.change.notes.extend(items::ways_around(member, &wanted, own.settings.url));
+        }
         self.set_items(inputs.member(), wanted, &mut owned)?;
         if let Some(member) = inputs.member() {
             self.publish(inputs, member, &addresses);
