@@ -23,6 +23,9 @@ use crate::support::follow::Follower;
 use crate::support::plan;
 use crate::support::term::{self, Format};
 
+/// The default of `--timeout`.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
 #[derive(Debug, Args)]
 pub(crate) struct Scale {
     /// TYPE=COUNT, such as web=3 worker=1; default: show the counts
@@ -42,9 +45,9 @@ pub(crate) struct Scale {
     /// Preview the change without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Maximum time to wait; the new counts stay in effect after it
-    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = timeout)]
-    timeout: u64,
+    /// Maximum time to wait; the new counts stay in effect after it. Default: 120, and no limit for a deployment ahead
+    #[arg(long, value_name = "SECONDS", value_parser = timeout)]
+    timeout: Option<u64>,
 }
 
 fn timeout(text: &str) -> Result<u64, types::units::UnitError> {
@@ -77,7 +80,7 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
     let which = [app.id.as_str(), endpoints::CURRENT];
     let before = if args.queue { counts(&controller, &app)? } else { BTreeMap::new() };
     let mut scale = controller.clone().repeating().call(&endpoints::SCALE, &which, &request)?;
-    let timeout = Duration::from_secs(args.timeout);
+    let timeout = args.timeout.map(Duration::from_secs);
     if args.queue {
         let is_busy = deployments::is_busy(&controller, &app)?;
         if is_busy {
@@ -98,6 +101,7 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
     }
     scale.notes.iter().for_each(|note| term::note(note));
     if !args.no_wait {
+        let timeout = timeout.unwrap_or(TIMEOUT);
         let started = wait_for_counts(&controller, &app, &scale.release, &scale.new_processes, timeout)?;
         watch_first_jobs(&controller, &app, &release, &scale, &started, timeout)?;
         let took = os::clock::now().since(start);
@@ -110,8 +114,13 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
 }
 
 /// Wait until the app's deployments have ended, and return the release that then gets the queued counts.
-/// The counts stay queued after the timeout, which is no failure: a script may go on to resume a paused deployment.
-fn wait_for_turn(controller: &Client, app: &App, request: &NewScale, timeout: Duration) -> Result<Option<ReleaseId>> {
+/// A paused deployment is not waited for: the next step of the same script may resume it.
+fn wait_for_turn(
+    controller: &Client,
+    app: &App,
+    request: &NewScale,
+    timeout: Option<Duration>,
+) -> Result<Option<ReleaseId>> {
     let sequel = format!("the counts stay queued; `slipway deployments show --app {}` shows the deployment", app.name);
     let follower = Follower::new(sequel.clone());
     let id = [app.id.as_str()];
@@ -120,9 +129,12 @@ fn wait_for_turn(controller: &Client, app: &App, request: &NewScale, timeout: Du
         if all.iter().all(|deployment| deployment.status.is_final()) {
             break;
         }
-        if follower.elapsed() >= timeout {
-            term::note(&format!("warning: not scaled after {}: {sequel}", term::duration(timeout)));
+        if all.iter().any(|one| !one.status.is_final() && one.progress.paused_by.is_some()) {
+            term::note(&format!("warning: not scaled, because the deployment is paused: {sequel}"));
             return Ok(None);
+        }
+        if timeout.is_some_and(|timeout| follower.elapsed() >= timeout) {
+            return Err(Fault::Timeout.error("not scaled yet: a deployment is still running").hint(sequel).into());
         }
     }
     let release = follower.read(|| controller.call(&endpoints::APP_RELEASE, &id, &()))?;

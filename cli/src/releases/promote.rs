@@ -58,6 +58,9 @@ pub(crate) fn promote(context: &Context, args: &Promote) -> Result<()> {
             target.name, plan.from, plan.version
         ));
         offer_build(&target, &plan);
+        if !args.options.dry_run {
+            crate::support::barrier::await_cluster(&controller);
+        }
         return Ok(());
     }
     describe(&target, &plan)

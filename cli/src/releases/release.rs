@@ -259,6 +259,10 @@ pub(crate) fn change(
             }
             let (Some(pending), false) = (&pending, is_deployed) else {
                 term::note("nothing to change");
+                // A script may be repeating a change that some host had not confirmed.
+                if !options.dry_run {
+                    crate::support::barrier::await_cluster(controller);
+                }
                 return Ok(());
             };
             if !options.replace || !has_queue(controller, &app)? {

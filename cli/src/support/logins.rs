@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use api::paths::PORT;
-use rpc::Client;
 use rpc::remote::Remote;
 use rpc::tls::Connector;
+use rpc::{CallError, Client};
 use serde::{Deserialize, Serialize};
 use types::{ApiError, Fault};
 
@@ -16,6 +17,9 @@ use crate::support::local_user::LocalUser;
 
 /// How long a command waits for a controller that is being replaced.
 pub(crate) const CONTROLLER_PATIENCE: Duration = Duration::from_secs(10);
+
+/// The time that one of several hosts gets to show that it works.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where a cluster is, and by what it and its user know one another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,16 +102,45 @@ impl Cluster {
         self.address.split(',').map(host).collect()
     }
 
+    /// Its addresses. The first call of a command moves on to one that works.
+    fn remote(&self) -> Remote {
+        static CHOSEN: Mutex<BTreeMap<(String, String), Remote>> = Mutex::new(BTreeMap::new());
+        let mut chosen = CHOSEN.lock().unwrap_or_else(PoisonError::into_inner);
+        let choose = || {
+            let is_right = |certificate: &[u8], pin: &[u8]| rpc::tls::pin_of(certificate).as_bytes() == pin;
+            let connector = Connector::pinned(is_right, self.pin.clone().into_bytes()).to(rpc::tls::HTTP);
+            let remote = Remote::new(self.address.split(',').map(str::to_owned).collect(), connector);
+            if remote.count() > 1 {
+                skip_cut_off_hosts(self, &remote);
+            }
+            remote
+        };
+        chosen.entry((self.address.clone(), self.pin.clone())).or_insert_with(choose).clone()
+    }
+
     /// Its controller.
     pub(crate) fn controller(&self) -> Client {
-        let is_right = |certificate: &[u8], pin: &[u8]| rpc::tls::pin_of(certificate).as_bytes() == pin;
-        let connector = Connector::pinned(is_right, self.pin.clone().into_bytes()).to(rpc::tls::HTTP);
-        let addresses = self.address.split(',').map(str::to_owned).collect();
-        let client = Client::remote(&Remote::new(addresses, connector)).patience(CONTROLLER_PATIENCE);
+        self.client(&self.remote()).patience(CONTROLLER_PATIENCE)
+    }
+
+    fn client(&self, remote: &Remote) -> Client {
+        let client = Client::remote(remote);
         // A login in progress has no token yet.
         match self.token.as_str() {
             "" => client,
             token => client.header("Authorization", format!("Bearer {token}")),
+        }
+    }
+}
+
+/// A host that is cut off from the others accepts connections, but reaches no controller or no store. A change cannot be repeated
+/// elsewhere once it is sent, so a read finds that out first.
+fn skip_cut_off_hosts(cluster: &Cluster, remote: &Remote) {
+    for _ in 0..remote.count() {
+        match cluster.client(remote).timeout(Some(PROBE_TIMEOUT)).call(&api::controller::STATUS, &[], &()) {
+            Err(CallError::Lost { .. }) => remote.give_up_current(),
+            Err(CallError::Refused(error)) if error.code.status() >= 500 => remote.give_up_current(),
+            _ => return,
         }
     }
 }

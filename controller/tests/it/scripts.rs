@@ -91,7 +91,10 @@ fn queued_counts_are_there_when_scale_returns() {
     world.blog(1);
     let cli = world.cli().app("blog");
     cli.ok("env set BEHAVE=never --no-wait");
-    has(&cli.ok("scale web=2 --queue --timeout 0"), &["warning: not scaled", "stay queued"]);
+    has(&cli.fails("scale web=2 --queue --timeout 0"), &["not scaled", "stay queued"]);
+    cli.ok("deployments pause");
+    has(&cli.ok("scale web=2 --queue"), &["warning: not scaled", "paused"]);
+    cli.ok("deployments resume");
     let (is_ok, text) = beside(&cli, "scale web=3 --queue", "when the running deployment has ended", || {
         cli.ok("deployments abort --no-wait");
     });
@@ -161,4 +164,94 @@ fn repeated_rollback_goes_back_once_and_replace_passes_the_queue() {
     has(&cli.ok("rollback --queue --no-wait"), &["v2 has this change"]);
     cli.ok("env set STEP=4 --queue --no-wait");
     has(&cli.ok("env set STEP=4 --replace"), &["v5 deployed"]);
+}
+
+#[test]
+fn concurrent_edits_of_one_object_are_all_kept() {
+    let world = World::new();
+    world.blog(0);
+    let cli = world.cli().app("blog");
+    cli.ok("route add shop.example.com");
+    let mut lines = vec!["route update shop.example.com --app blog login=on".to_owned()];
+    for number in 1..=4 {
+        world.app(&format!("other{number}"));
+        lines.push(format!("link add other{number} --app blog"));
+        lines.push(format!("network deny 192.0.2.{number}"));
+        lines.push(format!("network allow 198.51.100.{number} --for blog"));
+        lines.push(format!("route update shop.example.com --app blog response_headers.x-{number}=@-"));
+    }
+    let root = world.cli();
+    std::thread::scope(|scope| {
+        for line in &lines {
+            let root = &root;
+            scope.spawn(move || root.sh(&format!("echo piped | slipway {line}")).ok());
+        }
+    });
+    let policy = &cli.json("route show shop.example.com")["policy"];
+    assert_eq!((&policy["login"], policy.to_string().matches("piped").count()), (&true.into(), 4), "{policy}");
+    assert_eq!(cli.ok("link").lines().count(), 4);
+    let network = root.json("network").to_string();
+    assert_eq!(["192.0.2.", "198.51.100."].map(|prefix| network.matches(prefix).count()), [4, 4], "{network}");
+}
+
+#[test]
+fn edit_is_repeated_on_top_of_a_change_that_came_between() {
+    let world = World::new();
+    let mut attempts = 0;
+    let stored = world.client.edit(&endpoints::ROUTE_TIMEOUTS, &endpoints::ROUTE_TIMEOUTS_SET, &[], &[], |mut old| {
+        attempts += 1;
+        world.cli().ok("route timeouts --header 7s");
+        old.keepalive_timeout_ms = 9_000;
+        Ok::<_, rpc::CallError>(old)
+    });
+    let stored = stored.unwrap();
+    assert_eq!((attempts, stored.header_timeout_ms, stored.keepalive_timeout_ms), (2, 7_000, 9_000));
+}
+
+#[test]
+fn port_that_a_router_cannot_have_is_named_also_by_a_repeated_command() {
+    let world = World::new();
+    let _router = world.router();
+    world.serving_app("blog", &[("KEPT", "1")]);
+    let cli = world.cli().app("blog");
+    let port = testkit::unused_port();
+    let other_program = std::net::TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let warning = format!("cannot listen on TCP port {port}");
+    has(&cli.ok(&format!("route add tcp:{port}")), &["on h1", &warning]);
+    has(&cli.ok("env set KEPT=1"), &["nothing to change", &warning]);
+    testkit::wait_until("the router's report", crate::world::LIMIT, || {
+        let routers = api::discovery::OBSERVERS.list(&world.store, &[]).unwrap().0;
+        routers.into_iter().find(|row| row.value.missing_port == Some(port))
+    });
+    drop(other_program);
+    assert!(!cli.ok("env set KEPT=1").contains("warning"));
+}
+
+#[test]
+fn client_passes_over_a_host_that_reaches_no_controller() {
+    let world = World::new();
+    let cli = world.cli_as(types::access::Role::ClusterAdmin, &[]);
+    let [cut_off, working] = world.addresses();
+    has(&cli.clone().with("SLIPWAY_API_ADDRESS", &cut_off).fails("create shop"), &["no reachable host"]);
+    cli.with("SLIPWAY_API_ADDRESS", &format!("{cut_off},{working}")).ok("create shop");
+}
+
+#[test]
+fn file_that_guards_its_url_names_the_one_of_an_earlier_domain() {
+    let cluster = crate::images::Gallery::new();
+    cluster.import("box:1", &[], &[]);
+    let cli = cluster.world.cli();
+    let up = |settings: &str| {
+        let service = format!("image: 'box:1', command: serve, ports: ['80:80'], x-slipway: {{{settings}}}");
+        cli.write("compose.yaml", format!("name: shop\nservices:\n  web: {{{service}}}\n"));
+        cli.ok("compose up")
+    };
+    let password = |digit: &str| format!("routes: [{{policy: {{password_sha256: '{}'}}}}]", digit.repeat(64));
+    assert!(!up(&password("a")).contains("still leads"));
+    let moved = endpoints::DomainMigration { domain: "new.localhost".to_owned(), ..Default::default() };
+    cluster.world.client.call(&endpoints::DOMAIN_SET, &[], &moved).unwrap();
+    let earlier = format!("shop-web.{} still leads", crate::world::DOMAIN);
+    has(&up(&password("b")), &[&earlier, "without this password"]);
+    has(&up("routes: [{policy: {login: true}}]"), &[&earlier, "without the login"]);
+    has(&up("url: false"), &[&earlier, "`url` is false"]);
 }

@@ -21,6 +21,7 @@ use crate::host::HOST;
 pub(super) struct Gateway {
     address: String,
     pin: String,
+    config: Arc<ServerConfig>,
 }
 
 /// Leads every client to the controllers' sockets that ask for a token.
@@ -47,11 +48,27 @@ impl Gateway {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         gateway::open(listener, &config, &world.shutdown, Arc::new(ToApi(world.dir.path().into()))).unwrap();
-        Gateway { address, pin: rpc::tls::pin_of(&trust::der_of(&certificate).unwrap()) }
+        Gateway { address, config, pin: rpc::tls::pin_of(&trust::der_of(&certificate).unwrap()) }
     }
 }
 
 impl World {
+    /// The address of a host that is cut off from every controller, and that of the working one.
+    pub(crate) fn addresses(&self) -> [String; 2] {
+        let working = self.gateway.get_or_init(|| Gateway::open(self));
+        let run_dir = self.dir.path().join("cut");
+        let socket = ToApi(self.dir.path().into()).sockets("").remove(0);
+        let socket = run_dir.join(socket.strip_prefix(self.dir.path()).unwrap());
+        std::fs::create_dir_all(socket.parent().unwrap()).unwrap();
+        let refusal = types::ApiError::retryable(types::Code::Unavailable, "no reachable host runs api");
+        let service = rpc_server::Service::new(Arc::new(refusal)).otherwise(|refusal, _, _| Err(refusal.clone()));
+        service.listen(&socket, &self.shutdown).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        gateway::open(listener, &working.config, &self.shutdown, Arc::new(ToApi(run_dir))).unwrap();
+        [address, working.address.clone()]
+    }
+
     /// The command line of root on the stand-in host.
     pub(crate) fn cli(&self) -> Cli {
         self.link_daemon();
@@ -73,7 +90,7 @@ impl World {
 
     /// The command line on another machine, with the secret of a token or of a user's login.
     pub(crate) fn cli_with(&self, secret: &str) -> Cli {
-        let Gateway { address, pin } = self.gateway.get_or_init(|| Gateway::open(self));
+        let Gateway { address, pin, .. } = self.gateway.get_or_init(|| Gateway::open(self));
         let variables = vec![
             ("SLIPWAY_API_ADDRESS", address.clone()),
             ("SLIPWAY_API_PIN", pin.clone()),
