@@ -50,7 +50,7 @@ pub enum Readiness {
 /// An app whose variables the operation must change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// A deployment of the app is running or queued, whoever started it.
+    /// A deployment of the app is running or queued, whoever started it, or the jobs that one has replaced have not exited.
     pub is_busy: bool,
     /// The operation has started a deployment of the app.
     pub is_started: bool,

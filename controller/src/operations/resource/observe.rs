@@ -1,6 +1,6 @@
 //! Reads the state from which the next step of a resource operation follows.
 
-use api::controller::OperationRecord;
+use api::controller::{Job, OperationRecord};
 use api::objects::{DEPLOYMENTS, RESOURCE_OPERATIONS, RESOURCES};
 use controller_core::resource_operation::variables::Edit;
 use controller_core::resource_operation::{Observed, Presence, Readiness, Step, Target, next};
@@ -13,8 +13,8 @@ use types::{ApiError, AppId};
 
 use crate::changes::deployments::queue;
 use crate::records::lookup::find_app_by_id;
-use crate::records::secrets;
 use crate::records::state::Controller;
+use crate::records::{jobs, secrets};
 
 /// The state that a runner holds in memory. Losing it in a crash only repeats work.
 pub(super) struct Memory {
@@ -112,7 +112,7 @@ impl Snapshot {
         let store = &controller.store;
         let Some(app) = find_app_by_id(store, id)?.map(|row| row.value) else { return Ok(None) };
         let operation = &self.record.operation;
-        let is_busy = queue::of(controller, &app)?.first().is_some();
+        let mut is_busy = queue::of(controller, &app)?.first().is_some();
         let started = operation.deployments.iter().find(|deployment| deployment.app == app.id);
         let deployment = started.map(|started| DEPLOYMENTS.get(store, &[started.id.as_str()])).transpose()?;
         let deployment = deployment.flatten().map(|row| row.value);
@@ -130,10 +130,27 @@ impl Snapshot {
             && (deployment.as_ref().is_some_and(|deployment| deployment.status == DeploymentStatus::Complete)
                 || self.record.variables.iter().any(is_in_use));
         let is_updated = has_used_it || self.edit().apply(&env) == env;
+        if let Some(deployment) = &deployment
+            && is_updated
+            && !is_busy
+            && operation.action != ResourceAction::Add
+        {
+            is_busy = has_old_jobs(controller, &app, deployment)?;
+        }
         let target = Target { is_busy, is_started: started.is_some(), is_updated };
         self.apps.push(TargetApp { app, release, env, deployment });
         Ok(Some(target))
     }
+}
+
+/// A deployment ends while the jobs that it has replaced still finish their work, with the old variables.
+fn has_old_jobs(controller: &Controller, app: &App, deployment: &Deployment) -> Result<bool, ApiError> {
+    let is_old = |job: &Job| {
+        let is_replaced =
+            job.release == deployment.old_release && deployment.old_processes.contains_key(&job.process_type);
+        job.release != app.release && (job.state == "stopping" || (is_replaced && job.state == "up"))
+    };
+    Ok(jobs::of_app(controller, app, false)?.iter().any(is_old))
 }
 
 fn readiness(datastore: Option<&View>, memory: &Memory) -> Readiness {
