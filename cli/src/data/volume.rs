@@ -51,7 +51,7 @@ enum Verb {
         /// Local directory or tar archive whose files it starts with, with their owners and modes
         #[arg(long, value_name = "PATH", conflicts_with = "from")]
         files: Option<PathBuf>,
-        /// Host for the volume and the jobs that use it; default: the one with the most free space
+        /// Host for the volume and the jobs that use it; default: that of the app's other volumes, or the one with the most free space
         #[arg(long)]
         host: Option<String>,
     },

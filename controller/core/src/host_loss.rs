@@ -140,6 +140,7 @@ pub fn of_app(cluster: &Cluster, app: &AppName, parts: &[Part]) -> Option<AppLos
         let command = match command {
             _ if cluster.hosts < 3 && cost.data_s.is_none() => Some(BACK_UP.to_string()),
             _ if cluster.hosts < 3 && cost.downtime_s.is_none() => Some(ADD_HOST.to_string()),
+            Some(_) if cluster.hosts == 1 => Some(ADD_HOST.to_string()),
             command => command.map(|command| format!("slipway {command} --app {app}")),
         };
         (cost, command)
@@ -279,6 +280,7 @@ mod tests {
         let mysql = part(PartKind::Datastore(Kind::Mysql), "abc");
         assert!(told(&without_c(5, "abcde"), &[mysql]).starts_with("a: down until an operator acts"));
         let spare = Part { is_in_use: false, ..part(PartKind::Volume(None), "a") };
+        assert!(told(&cluster(1, "a", Some(60)), core::slice::from_ref(&spare)).ends_with("; slipway invite"));
         assert!(told(&cluster(3, "abc", None), &[spare]).starts_with("a: no downtime, all data on it lost"));
     }
 

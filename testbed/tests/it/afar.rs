@@ -105,10 +105,11 @@ fn cluster_is_worked_with_from_afar() {
     let _ = developer(&["run", "--no-tty", "--volume", "notes:/notes", "--", "sh", "-c", "echo x > /notes/x"]).ok();
     assert!(developer(&["volume", "snapshot", "notes"]).ok().contains("Created snapshot notes@1"));
     let _ = developer(&["volume", "create", "copy", "--from", "notes@1"]).ok();
+    let _ = developer(&["volume", "create", "more"]).ok();
     let listed = reader(&["volume"]).ok();
     // Where the app was built its cache is, too.
     let is_there = |name: &str| listed.lines().any(|line| line.starts_with(name) && line.contains(other));
-    assert!(is_there("notes ") && is_there("copy "), "{listed}");
+    assert!(is_there("notes ") && is_there("copy ") && is_there("more "), "{listed}");
     let _ = operator(&["volume", "delete", "notes@1"]).ok();
 
     let status = operator(&["status"]).ok();

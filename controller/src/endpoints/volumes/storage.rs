@@ -141,7 +141,7 @@ pub(crate) fn create(
         audit::note(controller, call, Some(&app.id), format!("volume {name} from job {}", new.from_job));
         return out.send(&made);
     }
-    let host = place(controller, name, there, snapshot_host, &new.host)?;
+    let host = place(controller, &app, name, there, snapshot_host, &new.host)?;
     let body = NewVolume { from, replace: new.replace };
     let client = hosts::client(controller, &host).timeout(Some(COPY_QUIET_MAX));
     let lines = client.lines(&host_api::VOLUME_CREATE, &[volume.as_str()], &[], &body);
@@ -159,7 +159,7 @@ pub(crate) fn fill(controller: &Controller, call: &Call, exchange: &mut Exchange
     hosts::need_failover(&controller.store, "uploads to volumes")?;
     check_not_moving(&controller.store, &app.id, &volume)?;
     let there = home_within_limit(controller, &app, &volume)?;
-    let host = place(controller, name, there, None, call.query("host").unwrap_or_default())?;
+    let host = place(controller, &app, name, there, None, call.query("host").unwrap_or_default())?;
     let (client, endpoint) = (hosts::client(controller, &host).timeout(Some(COPY_QUIET_MAX)), &host_api::VOLUME_FILL);
     let sent =
         client.request(&endpoint.method, &endpoint.fill(&[volume.as_str()]), &[], Body::Reader(&mut exchange.body()));
@@ -181,6 +181,7 @@ fn home_within_limit(controller: &Controller, app: &App, volume: &VolumeName) ->
 /// The host on which a volume is created: its earlier one, that of its snapshot, or the requested one.
 fn place(
     controller: &Controller,
+    app: &App,
     name: &str,
     there: Option<HostId>,
     snapshot_host: Option<HostId>,
@@ -201,7 +202,7 @@ fn place(
             let text = format!("volume {name} can only be on {host}, where it was, or where its snapshot is");
             Err(ApiError::new(Code::Conflict, text).hint("leave out the host"))
         }
-        None => choose(controller, wanted),
+        None => choose(controller, app, wanted),
     }
 }
 
@@ -214,9 +215,9 @@ fn origin(controller: &Controller, app: &App, text: &str) -> Result<(SnapshotRef
     Ok((SnapshotRef { volume, snapshot: snapshot_name(snapshot)? }, host))
 }
 
-/// Where a new volume is to be: where somebody wants it, else on the host that takes jobs and has most room on its disk. The jobs that
-/// use it will follow it there.
-fn choose(controller: &Controller, wanted: &str) -> Result<HostId, ApiError> {
+/// The host for a new volume: the requested one, or else the one with the most free space among those that take jobs. The hosts of
+/// the app's other volumes come first, because a job can mount only volumes of one host.
+fn choose(controller: &Controller, app: &App, wanted: &str) -> Result<HostId, ApiError> {
     let hosts = HOSTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
     if !wanted.is_empty() {
         let mut ids = hosts.map(|host| host.id);
@@ -225,8 +226,12 @@ fn choose(controller: &Controller, wanted: &str) -> Result<HostId, ApiError> {
     let present = hosts::fittest(&controller.store)?;
     let open = hosts.filter(|host| host.state == HostState::Up && present.contains(&host.id)).map(|host| host.id);
     let answers = ask_all(&controller.run_dir, open, ANSWER_MAX, |host| host.call(&host_api::STATUS, &[], &()));
-    let rooms = answers.into_iter().filter_map(|(host, answer)| Some((answer.ok()?.disk_free_bytes, host)));
-    rooms.max().map(|(_, host)| host).ok_or_else(|| Fault::NoHostOpen.error("no host can take a volume now"))
+    let mut others = api::cell::volumes_of(&controller.store, &app.id)?;
+    others.retain(|(_, row)| !row.value.unwanted && !row.value.is_disposable(&row.id));
+    let has_other = |host: &HostId| others.iter().any(|(_, row)| row.value.host == *host);
+    let ranked =
+        answers.into_iter().filter_map(|(host, answer)| Some((has_other(&host), answer.ok()?.disk_free_bytes, host)));
+    ranked.max().map(|(_, _, host)| host).ok_or_else(|| Fault::NoHostOpen.error("no host can take a volume now"))
 }
 
 /// `POST /apps/:app/volumes/:volume/snapshots`
