@@ -52,19 +52,23 @@ fn of_job(controller: &Controller, (kind, job): (&ProcessType, &JobId)) -> Found
     }
 }
 
-/// The warnings for a change of counts that stops all jobs of a process type, at once or when it is idle.
+/// The warnings for a change of counts that stops jobs, at once or when they are idle.
 pub(crate) fn before_scaling(controller: &Controller, app: &str, new: &NewScale) -> Result<Vec<String>, ApiError> {
-    let stopping = new.new_processes.iter().filter(|(kind, count)| **count == 0 || new.wake.contains_key(*kind));
-    let (stopping, app) = (Vec::from_iter(stopping.map(|(kind, _)| kind)), controller.app(app)?.value);
-    let is_asked = !stopping.is_empty() && !app.is_system() && app.datastore().is_none();
+    let app = controller.app(app)?.value;
+    let is_asked = !app.is_system() && app.datastore().is_none();
     let Some(release) = app.release.as_ref().filter(|_| is_asked) else { return Ok(Vec::new()) };
     let release = controller.release(release.as_str())?.value;
     let (artifacts, running) = (controller.artifacts(&release)?, jobs::of_app(controller, &app, false)?);
     let next = (&app.name, &release, artifacts.iter().find_map(|artifact| artifact.image.as_ref()));
     let mut asked = Vec::new();
-    for kind in stopping {
-        let jobs = running.iter().filter(|job| job.process_type == *kind && job.state == "up").take(JOBS_MAX);
-        asked.extend(jobs.map(|job| (kind, &job.id)));
+    for (kind, count) in &new.new_processes {
+        let staying = if new.wake.contains_key(kind) { 0 } else { *count as usize };
+        let mut jobs = Vec::from_iter(running.iter().filter(|job| job.process_type == *kind && job.state == "up"));
+        if jobs.len() > staying {
+            // The scheduler prefers to stop the newest, but may choose others to keep the rest spread over the hosts.
+            jobs.sort_by_key(|job| std::cmp::Reverse(&job.created_at));
+            asked.extend(jobs.into_iter().take(JOBS_MAX).map(|job| (kind, &job.id)));
+        }
     }
     let mut warnings = Vec::new();
     for (job, found) in asked.iter().zip(of_jobs(controller, &asked)) {

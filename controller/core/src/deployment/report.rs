@@ -114,7 +114,7 @@ impl Report<'_> {
         }
         let is_new_code = old.is_none_or(|old| old.artifacts.first() != new.artifacts.first());
         let running = old.filter(|old| can_run(old));
-        let mut notes = Vec::new();
+        let mut notes = running.map(|old| self.unasked_losses(old)).unwrap_or_default();
         for (kind, spec) in new.processes.iter().filter(|(kind, _)| kind.as_str() != "release") {
             let is_added = running.is_none_or(|old| !old.processes.contains_key(kind));
             if count(&deployment.processes, kind) > 0 {
@@ -144,6 +144,36 @@ impl Report<'_> {
             )
         }));
         notes.truncate(NOTES_MAX);
+        notes
+    }
+
+    /// Warnings of the jobs and mounts that end with new code or a rollback, where no command has named them.
+    fn unasked_losses(&self, old: &Release) -> Vec<String> {
+        let Report { app, deployment, new, .. } = *self;
+        let (version, is_rollback) = (new.version, new.version < old.version);
+        let mut notes = Vec::new();
+        for (kind, before) in &old.processes {
+            let Some(after) = new.processes.get(kind) else {
+                if count(&deployment.old_processes, kind) > 0 && (is_rollback || old.artifacts != new.artifacts) {
+                    notes.push(format!(
+                        "warning: v{version} has no process type {kind}, so its jobs stop; `slipway scale --app {app}` shows the counts of the others"
+                    ));
+                }
+                continue;
+            };
+            for volume in &before.volumes {
+                if let Some(name) = &volume.name
+                    && is_rollback
+                    && after.volumes.iter().all(|kept| kept.name != volume.name)
+                {
+                    notes.push(format!(
+                        "warning: {kind} does not mount the volume {name} in v{version}; its files are kept, and \
+                         `slipway volume attach {name} {kind} {} --app {app}` mounts it again",
+                        quoted(&[&volume.path])
+                    ));
+                }
+            }
+        }
         notes
     }
 
