@@ -63,7 +63,7 @@ fn with_token(address: String, pin: String, token: String) -> Result<(Cluster, W
     Ok((cluster, who))
 }
 
-/// The name and address that a login is for. Logging in to a known address again keeps its name.
+/// The name and address that a login is for. Logging in to a known address again keeps its name, also with more or fewer hosts.
 fn choose(known: &Clusters, name: Option<&str>, address: Option<&str>) -> Result<(String, String), ApiError> {
     let Some(address) = address.map(logins::with_port) else {
         let found = name.or(known.default.as_deref()).and_then(|name| known.clusters.get_key_value(name));
@@ -72,11 +72,15 @@ fn choose(known: &Clusters, name: Option<&str>, address: Option<&str>) -> Result
             found.ok_or(missing.hint("`slipway token create NAME` on a host prints the whole command"))?;
         return Ok((name.clone(), cluster.address.clone()));
     };
-    let existing = known.clusters.iter().find(|(_, cluster)| cluster.address == address).map(|(name, _)| name.as_str());
+    let shares_host =
+        |cluster: &Cluster| cluster.address.split(',').any(|known| address.split(',').any(|new| new == known));
+    let existing = known.clusters.iter().find(|(_, cluster)| cluster.address == address);
+    let existing = existing.or_else(|| known.clusters.iter().find(|(_, cluster)| shares_host(cluster)));
+    let existing = existing.map(|(name, _)| name.as_str());
     let first = address.split(',').next().unwrap_or_default();
     let name = name.or(existing).unwrap_or(first.strip_suffix(&format!(":{}", api::paths::PORT)).unwrap_or(first));
     match known.clusters.get(name) {
-        Some(other) if other.address != address => {
+        Some(other) if !shares_host(other) => {
             let error = Fault::ObjectExists.error(format!("{name} is the name of the cluster at {}", other.address));
             Err(error.hint(format!("choose another with --name, or run `slipway logout --cluster {name}` first")))
         }
@@ -115,7 +119,8 @@ pub(crate) fn login(context: &Context, args: Login) -> Result<()> {
     known.default = Some(name.clone());
     logins::save(&user, &known)?;
     if let Some(old) = replaced.filter(|old| old.owns_token && old.token != cluster.token) {
-        revoke(&old);
+        // The earlier addresses may all be lost.
+        revoke(&Cluster { address: cluster.address.clone(), ..old });
     }
     if cluster.owns_token {
         // The logins of apps learn of the new token, and of the end of the old one.
@@ -252,6 +257,7 @@ mod tests {
         let chosen = |name, address| choose(&known, name, address).map(|(name, address)| format!("{name} {address}"));
         assert_eq!(chosen(None, None).unwrap(), "home a:7400");
         assert_eq!(chosen(None, Some("a")).unwrap(), "home a:7400");
+        assert_eq!(chosen(None, Some("b,a")).unwrap(), "home b:7400,a:7400");
         assert_eq!(chosen(None, Some("b,c")).unwrap(), "b b:7400,c:7400");
         assert_eq!(chosen(Some("home"), Some("b")).unwrap_err().fault(), Fault::ObjectExists);
         assert_eq!(chosen(Some("work"), None).unwrap_err().fault(), Fault::Validation);

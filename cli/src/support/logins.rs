@@ -99,7 +99,10 @@ impl Cluster {
         let host = |address: &str| {
             address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']).to_owned()
         };
-        self.address.split(',').map(host).collect()
+        let mut hosts = Vec::from_iter(self.address.split(',').map(host));
+        // The one that responds comes first.
+        hosts.rotate_left(self.remote().current());
+        hosts
     }
 
     /// Its addresses. The first call of a command moves on to one that works.
