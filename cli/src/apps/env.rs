@@ -134,7 +134,9 @@ pub(crate) fn env(context: &Context, args: Env) -> Result<()> {
         Verb::Unset { names, options } => {
             let what = format!("unset {}{}", names.join(", "), scope.words());
             release::change(context, &controller, &app, &options, &what, |new| unset(&scope, new, &names))?;
-            mind_resources(&controller, &app, &Vec::from_iter(names.iter().map(String::as_str)));
+            let names = Vec::from_iter(names.iter().map(String::as_str));
+            mind_resources(&controller, &app, &names);
+            warn_of_overrides(context, &controller, &app, &scope, &names);
             Ok(())
         }
     }
@@ -155,10 +157,30 @@ fn set(
         Ok(())
     })?;
     mind_resources(controller, app, &names);
+    warn_of_overrides(context, controller, app, scope, &names);
     for name in names.iter().filter(|name| types::stack::is_build_setting(name)) {
         term::note(&format!("{name} takes effect with the next build"));
     }
     Ok(())
+}
+
+/// Warn of the process types that a change of the app's variables does not reach.
+fn warn_of_overrides(context: &Context, controller: &Client, app: &App, scope: &Scope, names: &[&str]) {
+    if scope.kind.is_some() {
+        return;
+    }
+    // Only a warning depends on it.
+    let Ok(Some(release)) = context.release_at(controller, app, &[("coming", "true"), ("values", "no")]) else {
+        return;
+    };
+    for (kind, spec) in &release.processes {
+        for name in names.iter().filter(|name| spec.env.contains_key(**name)) {
+            term::note(&format!(
+                "warning: {kind} keeps its own {name}; `slipway env unset -t {kind} {name} --app {}` removes that",
+                app.name
+            ));
+        }
+    }
 }
 
 /// Warn if any of the changed variables belongs to a resource or to a project's file.

@@ -103,7 +103,10 @@ pub(crate) fn sink(context: &Context, args: Sinks) -> Result<()> {
                 _ => id.clone(),
             };
             let gone = controller.call(&endpoints::SINK_DELETE, &[&whole], &());
-            ("no logs are sent there any more", gone.map_err(|error| named(error, "log sink", &id))?)
+            (
+                "no logs are sent there any more, not even lines that were still waiting",
+                gone.map_err(|error| named(error, "log sink", &id))?,
+            )
         }
         Verb::List => return Ok(()),
     };

@@ -26,6 +26,9 @@ use crate::support::term::{self, Format};
 /// The default of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The time for which the stored counts may be others. Queued ones are stored a moment after the last deployment has ended.
+const QUEUE_LAG_MAX: Duration = Duration::from_secs(15);
+
 #[derive(Debug, Args)]
 pub(crate) struct Scale {
     /// TYPE=COUNT, such as web=3 worker=1; default: show the counts
@@ -100,9 +103,20 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
         }
     }
     scale.notes.iter().for_each(|note| term::note(note));
+    for (kind, rule) in
+        app.autoscale.iter().filter(|(kind, _)| request.new_processes.get(*kind).is_some_and(|count| *count > 0))
+    {
+        term::note(&format!(
+            "warning: {kind} is autoscaled from {} to {} jobs, so this count may not last; `slipway autoscale remove {kind} --app {}` ends that",
+            rule.min, rule.max, app.name
+        ));
+    }
     if !args.no_wait {
         let timeout = timeout.unwrap_or(TIMEOUT);
-        let started = wait_for_counts(&controller, &app, &scale.release, &scale.new_processes, timeout)?;
+        // Somebody else may be scaling the other types.
+        let mut named = scale.new_processes.clone();
+        named.retain(|kind, _| request.new_processes.contains_key(kind));
+        let started = wait_for_counts(&controller, &app, &scale.release, &named, timeout)?;
         watch_first_jobs(&controller, &app, &release, &scale, &started, timeout)?;
         let took = os::clock::now().since(start);
         term::note(&format!("scale completed in {}", term::duration(took)));
@@ -252,6 +266,20 @@ fn show_scale(context: &Context, controller: &Client, app: &App, release: &Relea
     Ok(())
 }
 
+/// The error for counts that are not the stored ones, because another change has replaced them.
+fn overtaken(
+    controller: &Client,
+    app: &App,
+    release: &ReleaseId,
+    wanted: &BTreeMap<ProcessType, u32>,
+) -> Option<ApiError> {
+    let stored = controller.call(&endpoints::FORMATION, &[app.id.as_str(), release.as_str()], &()).ok()?.processes;
+    let count = |kind| stored.get(kind).copied().unwrap_or(0);
+    let (kind, _) = wanted.iter().find(|(kind, wanted)| count(*kind) != **wanted)?;
+    let error = Fault::Conflict.error(format!("another change has set {kind}={} meanwhile", count(kind)));
+    Some(error.hint(format!("`slipway scale --app {}` shows the counts", app.name)))
+}
+
 /// Wait until exactly the desired jobs are up, and report each change. Returns those jobs.
 pub(crate) fn wait_for_counts(
     controller: &Client,
@@ -262,6 +290,7 @@ pub(crate) fn wait_for_counts(
 ) -> Result<Vec<JobId>> {
     let mut told: BTreeMap<String, String> = BTreeMap::new();
     let mut last = None;
+    let mut agreed_at = os::clock::now();
     let done = os::clock::wait_for(limit, || {
         os::clock::pause(Duration::from_millis(40));
         let jobs = match controller.call(&endpoints::JOBS, &[app.id.as_str()], &()) {
@@ -287,13 +316,23 @@ pub(crate) fn wait_for_counts(
             let of_kind = |job: &&Job| ours(job) && job.process_type == *kind && job.state != "down";
             let there = jobs.iter().filter(of_kind).count();
             let up = jobs.iter().filter(of_kind).filter(|job| job.state == "up").count();
-            up == *count as usize && there == up
+            // A deployment does not wait for the exit of the jobs that it replaces.
+            let is_one_left = jobs.iter().any(|job| job.process_type == *kind && job.state == "stopping");
+            up == *count as usize && there == up && !(*count == 0 && is_one_left)
         });
         let up = jobs.iter().filter(ours).filter(|job| job.state == "up");
-        if exact { Some(up.map(|job| job.id.clone()).collect()) } else { None }
+        if exact {
+            return Some(Ok(up.map(|job| job.id.clone()).collect()));
+        }
+        match overtaken(controller, app, release, wanted) {
+            Some(error) if os::clock::now().since(agreed_at) > QUEUE_LAG_MAX => return Some(Err(error)),
+            Some(error) => last = Some(error.into()),
+            None => agreed_at = os::clock::now(),
+        }
+        None
     });
     match (done, last) {
-        (Some(up), _) => Ok(up),
+        (Some(outcome), _) => Ok(outcome?),
         (None, Some(error)) => Err(error.into()),
         (None, None) => {
             let error = Fault::Timeout.error(format!("the jobs are not there after {}", term::duration(limit)));

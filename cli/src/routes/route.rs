@@ -214,11 +214,36 @@ pub(crate) fn routes(context: &Context, args: Routes) -> Result<()> {
         term::note("the routers of this cluster have no port for HTTPS: see `slipway init --https-port`");
     }
     warn_about_login(&controller, &app, &route)?;
+    warn_about_services(context, &controller, &app, &route);
     if context.format == Format::Json {
         return term::json(&route);
     }
     term::out(&format!("{done} {} -> {}", route_url(&front, &route), route.service));
     Ok(())
+}
+
+/// Names the services of a route that have the app's prefix, but no process type. A later release may bring one.
+fn warn_about_services(context: &Context, controller: &Client, app: &App, route: &Route) {
+    let Ok(Some(release)) = context.release_at(controller, app, &[("coming", "true"), ("values", "no")]) else {
+        return;
+    };
+    if release.artifacts.is_empty() {
+        return;
+    }
+    let prefix = format!("{}-", app.service_prefix());
+    for service in route.policy.weights.keys().chain([&route.service]) {
+        let Some(wanted) = service.as_str().strip_prefix(&prefix) else { continue };
+        if !release
+            .processes
+            .iter()
+            .any(|(kind, spec)| kind.as_str() == wanted || spec.service.as_ref() == Some(service))
+        {
+            term::note(&format!(
+                "warning: {} has no process type {wanted}, so requests for {service} fail unless another app has that service",
+                app.name
+            ));
+        }
+    }
 }
 
 /// Names the routes that lead past a login, and a certificate that it lacks.

@@ -255,3 +255,65 @@ fn file_that_guards_its_url_names_the_one_of_an_earlier_domain() {
     has(&up("routes: [{policy: {login: true}}]"), &[&earlier, "without the login"]);
     has(&up("url: false"), &[&earlier, "`url` is false"]);
 }
+
+#[test]
+fn rollback_names_the_mounts_and_jobs_that_end_with_it() {
+    let world = World::new();
+    world.blog(1);
+    let cli = world.cli().app("blog");
+    for line in ["deployments set warmup=off", "volume attach uploads web /uploads", "process set mail -- true"] {
+        cli.ok(line);
+    }
+    has(&cli.ok("rollback v1"), &["v1 has no process type mail", "slipway volume attach uploads web /uploads"]);
+}
+
+#[test]
+fn scale_to_zero_waits_for_the_job_of_an_earlier_release() {
+    let world = World::new();
+    world.blog(1);
+    let cli = world.cli().app("blog");
+    cli.ok("env set BEHAVE=linger");
+    cli.ok("env set BEHAVE=up");
+    has(&cli.fails("scale web=0 --timeout 1"), &["(timeout)"]);
+    for job in world.jobs("blog").iter().filter(|job| job.state == "stopping") {
+        crate::host::say(&world.store, job.id.as_str(), JobState::Down(DownReason::Exited { code: 0 }));
+    }
+    cli.ok("scale web=0");
+}
+
+#[test]
+fn rotation_waits_for_the_jobs_that_have_the_old_credentials() {
+    let world = World::new();
+    let provider = crate::resource_operations::Provider::start(&world);
+    world.blog(1);
+    let cli = world.cli().app("blog");
+    cli.ok("resource add db");
+    cli.ok("env set BEHAVE=linger");
+    let (is_ok, text) = beside(&cli, "resource rotate db", "deployed in", || {
+        world.other_deployment()();
+        assert_eq!(provider.logins(), [[1, 2]]);
+        let old = world.jobs("blog").into_iter().find(|job| job.state == "stopping").unwrap();
+        crate::host::say(&world.store, old.id.as_str(), JobState::Down(DownReason::Exited { code: 0 }));
+    });
+    assert!(is_ok, "{text}");
+    assert_eq!(provider.logins(), [[2]]);
+}
+
+#[test]
+fn change_that_something_else_overrides_says_so() {
+    let mut world = World::new();
+    world.blog(2);
+    let cli = world.cli().app("blog");
+    assert!(!cli.ok("env set -t web MODE=own").contains("warning"));
+    has(&cli.ok("env set MODE=all"), &["web keeps its own MODE"]);
+    assert!(!cli.ok("route add shop.example.com").contains("warning"));
+    has(&cli.ok("route update shop.example.com -s blog-wbe"), &["no process type wbe"]);
+    std::fs::write(world.dir.path().join(crate::host::STRAY), "").unwrap();
+    has(&cli.ok("scale web=1"), &["outside any volume"]);
+
+    world.stop_scheduler();
+    let (is_ok, text) = beside(&cli, "scale web=4", "scaling web", || drop(cli.ok("scale web=2 --no-wait")));
+    assert!(!is_ok && text.contains("another change has set web=2"), "{text}");
+    cli.ok("autoscale set web --min 2 --max 5 --requests 9");
+    has(&cli.ok("scale web=1 --no-wait"), &["autoscaled from 2 to 5"]);
+}
