@@ -148,6 +148,11 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
             };
             let from_job = job_and_path(&controller, &app, &kind, &source, &path)?;
             create(&patient, &app, &name, &NewAppVolume { from_job, ..NewAppVolume::default() })?;
+            if options.no_wait {
+                term::note(&format!(
+                    "if the deployment fails or is aborted, only {name} has the files: `{command}` mounts it"
+                ));
+            }
             attach(context, &controller, &app, &options, &name, &kind, path).inspect_err(|_| {
                 term::note(&format!(
                     "warning: a job that was restarted lacks the files; the volume {name} has them, or gets them at its \

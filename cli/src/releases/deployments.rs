@@ -34,7 +34,7 @@ pub(crate) struct DeployOptions {
     pub(super) replace: bool,
     /// Do not wait for the deployment to finish
     #[arg(long)]
-    no_wait: bool,
+    pub(crate) no_wait: bool,
     /// Preview the changes and the deployment's steps without applying them
     #[arg(long)]
     pub(crate) dry_run: bool,

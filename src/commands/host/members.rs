@@ -106,6 +106,7 @@ pub(super) fn drain(config: &Config, host: &str, wait: bool) -> Result<()> {
     let start = os::clock::now();
     let is_here = PRESENCE.get(&store, &[host])?.is_some();
     let (id, others) = drain::start(config, &store, host)?;
+    term::note("files that jobs have written outside their volumes do not move with them");
     if !wait {
         await_hosts(&store, &config.run_dir);
         term::out(&format!("{host} is draining"));
