@@ -77,7 +77,10 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
         return plan::show(context, &controller, &app, &NewPlan { scale: wanted, ..NewPlan::default() });
     }
     let start = os::clock::now();
-    let wake = wanted.keys().filter(|_| args.wake).map(|kind| (kind.clone(), args.idle)).into_map();
+    let mut wake = BTreeMap::new();
+    if args.wake {
+        wake.extend(wanted.keys().map(|kind| (kind.clone(), args.idle)));
+    }
     let when_busy = if args.queue { WhenBusy::Queue } else { WhenBusy::Refuse };
     let request = NewScale { new_processes: wanted, wake, when_busy, ..NewScale::default() };
     let which = [app.id.as_str(), endpoints::CURRENT];
