@@ -64,7 +64,12 @@ fn with_token(address: String, pin: String, token: String) -> Result<(Cluster, W
 }
 
 /// The name and address that a login is for. Logging in to a known address again keeps its name, also with more or fewer hosts.
-fn choose(known: &Clusters, name: Option<&str>, address: Option<&str>) -> Result<(String, String), ApiError> {
+fn choose(
+    known: &Clusters,
+    name: Option<&str>,
+    address: Option<&str>,
+    pin: Option<&str>,
+) -> Result<(String, String), ApiError> {
     let Some(address) = address.map(logins::with_port) else {
         let found = name.or(known.default.as_deref()).and_then(|name| known.clusters.get_key_value(name));
         let missing = Fault::Validation.error("login needs the address of a cluster");
@@ -72,15 +77,18 @@ fn choose(known: &Clusters, name: Option<&str>, address: Option<&str>) -> Result
             found.ok_or(missing.hint("`slipway token create NAME` on a host prints the whole command"))?;
         return Ok((name.clone(), cluster.address.clone()));
     };
-    let shares_host =
-        |cluster: &Cluster| cluster.address.split(',').any(|known| address.split(',').any(|new| new == known));
+    let is_same = |cluster: &Cluster| {
+        let shares_host = cluster.address.split(',').any(|known| address.split(',').any(|new| new == known));
+        // One of a cluster's machines may have been reused for another cluster, which has another pin.
+        cluster.address == address || (shares_host && pin.is_none_or(|pin| pin == cluster.pin))
+    };
     let existing = known.clusters.iter().find(|(_, cluster)| cluster.address == address);
-    let existing = existing.or_else(|| known.clusters.iter().find(|(_, cluster)| shares_host(cluster)));
+    let existing = existing.or_else(|| known.clusters.iter().find(|(_, cluster)| is_same(cluster)));
     let existing = existing.map(|(name, _)| name.as_str());
     let first = address.split(',').next().unwrap_or_default();
     let name = name.or(existing).unwrap_or(first.strip_suffix(&format!(":{}", api::paths::PORT)).unwrap_or(first));
     match known.clusters.get(name) {
-        Some(other) if !shares_host(other) => {
+        Some(other) if !is_same(other) => {
             let error = Fault::ObjectExists.error(format!("{name} is the name of the cluster at {}", other.address));
             Err(error.hint(format!("choose another with --name, or run `slipway logout --cluster {name}` first")))
         }
@@ -108,9 +116,9 @@ pub(crate) fn login(context: &Context, args: Login) -> Result<()> {
     let mut known = logins::read(&user)?;
     let invitation = args.address.as_deref().map(invitation).transpose()?.flatten();
     let address = invitation.as_ref().map(|link| link.address.as_str()).or(args.address.as_deref());
-    let (name, address) = choose(&known, args.name.as_deref().or(context.cluster_if_named()), address)?;
     let pin =
         args.pin.clone().or_else(|| invitation.as_ref().map(|link| link.pin.clone()).filter(|pin| !pin.is_empty()));
+    let (name, address) = choose(&known, args.name.as_deref().or(context.cluster_if_named()), address, pin.as_deref())?;
     let pin = pin.or_else(|| known.clusters.get(&name).map(|cluster| cluster.pin.clone()));
     let pin = pin.map_or_else(|| confirm_pin(&address), Ok)?;
     let (cluster, who) =
@@ -254,12 +262,23 @@ mod tests {
         let home =
             Cluster { address: "a:7400".to_owned(), pin: String::new(), token: String::new(), owns_token: false };
         let known = Clusters { default: Some("home".to_owned()), clusters: [("home".to_owned(), home)].into() };
-        let chosen = |name, address| choose(&known, name, address).map(|(name, address)| format!("{name} {address}"));
+        let chosen =
+            |name, address| choose(&known, name, address, None).map(|(name, address)| format!("{name} {address}"));
         assert_eq!(chosen(None, None).unwrap(), "home a:7400");
         assert_eq!(chosen(None, Some("a")).unwrap(), "home a:7400");
         assert_eq!(chosen(None, Some("b,a")).unwrap(), "home b:7400,a:7400");
         assert_eq!(chosen(None, Some("b,c")).unwrap(), "b b:7400,c:7400");
         assert_eq!(chosen(Some("home"), Some("b")).unwrap_err().fault(), Fault::ObjectExists);
         assert_eq!(chosen(Some("work"), None).unwrap_err().fault(), Fault::Validation);
+    }
+
+    #[test]
+    fn reused_machine_of_a_cluster_does_not_replace_its_login() {
+        let address = "a:7400,b:7400".to_owned();
+        let home = Cluster { address, pin: "old".to_owned(), token: String::new(), owns_token: false };
+        let known = Clusters { default: None, clusters: [("home".to_owned(), home)].into() };
+        assert_eq!(choose(&known, None, Some("b"), Some("old")).unwrap().0, "home");
+        assert_eq!(choose(&known, None, Some("b"), Some("new")).unwrap().0, "b");
+        assert_eq!(choose(&known, Some("home"), Some("b"), Some("new")).unwrap_err().fault(), Fault::ObjectExists);
     }
 }
