@@ -49,6 +49,9 @@ pub(crate) fn promote(context: &Context, args: &Promote) -> Result<()> {
         bail!(error.hint("promote it without --build"));
     }
     let is_done = plan.is_current && !args.build;
+    if is_done && !args.options.dry_run {
+        crate::support::barrier::await_cluster(&controller);
+    }
     if context.format == Format::Json && (args.options.dry_run || is_done) {
         return term::json(&plan);
     }
@@ -58,9 +61,6 @@ pub(crate) fn promote(context: &Context, args: &Promote) -> Result<()> {
             target.name, plan.from, plan.version
         ));
         offer_build(&target, &plan);
-        if !args.options.dry_run {
-            crate::support::barrier::await_cluster(&controller);
-        }
         return Ok(());
     }
     describe(&target, &plan)
@@ -83,7 +83,9 @@ pub(crate) fn promote(context: &Context, args: &Promote) -> Result<()> {
     let options = args.options.with(&args.rollout);
     if options.queue
         && let Some(pending) = context.coming(&controller, &target)?
-        && controller.call(&endpoints::RELEASE, &[plan.release.as_str()], &())?.artifacts == pending.artifacts
+        && let Some(promoted) = context.release_at(&controller, &source, &[("values", "no")])?
+        && promoted.id == plan.release
+        && promoted.artifacts == pending.artifacts
     {
         return super::release::follow_pending(context, &controller, &target, &pending, &options);
     }
