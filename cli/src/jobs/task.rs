@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use api::controller::{self as endpoints, NewTask, Task as Shown};
+use api::controller::{self as endpoints, Job, NewTask, Task as Shown};
 use clap::{Args, Subcommand, ValueEnum};
 use rpc::Client;
 use types::cell::{Outcome, Overlap, TaskVolume};
@@ -184,19 +184,38 @@ fn run(context: &Context, controller: &Client, app: &str, name: &TaskName) -> Re
     };
     let before = controller.call(&endpoints::TASK, &path, &()).map_err(|error| named(error, "task", name.as_str()))?;
     let number = last_run(&before) + 1;
+    let earlier_jobs = controller.call(&endpoints::JOBS, &[app], &())?;
+    let process_type = format!("task-{name}");
     let mut task = controller.call(&endpoints::TASK_RUN, &path, &())?;
     let follower = Follower::new(format!("the run is requested; `slipway task show {name}` shows it"));
-    while last_run(&task) < number && follower.elapsed() < START_WAIT {
+    let mut state = None;
+    while state.is_none() && follower.elapsed() < START_WAIT {
         task = follower.poll(|| controller.call(&endpoints::TASK, &path, &()))?;
+        if last_run(&task) < number {
+            continue;
+        }
+        let mut jobs = follower.read(|| controller.call(&endpoints::JOBS, &[app], &()))?;
+        jobs.retain(|job| job.process_type.as_str() == process_type);
+        jobs.retain(|job| earlier_jobs.iter().all(|earlier| earlier.uuid != job.uuid));
+        state = state_of_run(&task, number, &jobs);
     }
-    let state = if last_run(&task) < number {
-        "is requested, but the scheduler has not started it yet"
-    } else if task.ended.iter().any(|run| run.number == number && run.outcome == Outcome::Skipped) {
-        "is still running, so its policy skips this run"
-    } else {
-        "runs"
-    };
+    let state = state.unwrap_or_else(|| "is requested, but the scheduler has not started it yet".to_owned());
     told(context, &task, &format!("Task {name} {state}; `slipway log -t task-{name}` shows its output"))
+}
+
+/// The state of a run in words, given the task's jobs that are new since its request. `None` until the scheduler has decided.
+fn state_of_run(task: &Shown, number: u64, jobs: &[Job]) -> Option<String> {
+    if task.ended.iter().any(|run| run.number == number && run.outcome == Outcome::Skipped) {
+        return Some("is still running, so its policy skips this run".to_owned());
+    }
+    if jobs.iter().any(|job| job.host_id.is_some()) {
+        return Some("runs".to_owned());
+    }
+    if let Some(run) = task.ended.iter().find(|run| run.number == number) {
+        return Some(format!("has ended ({})", word(run.outcome)));
+    }
+    let blocked = jobs.iter().find(|job| job.state == "blocked")?;
+    Some(format!("waits, because its job is blocked: {}", blocked.reason.as_deref().unwrap_or("no host takes it")))
 }
 
 fn told(context: &Context, task: &Shown, text: &str) -> Result<()> {
