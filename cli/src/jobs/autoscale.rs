@@ -1,14 +1,23 @@
 //! `autoscale`: scaling with load.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use api::controller as endpoints;
 use clap::{ArgGroup, Args, Subcommand};
+use rpc::Client;
 use types::ProcessType;
 use types::app::{App, Autoscale as Rule, ScaleTarget};
 
+use crate::jobs::scale;
+use crate::releases::deployments;
 use crate::support::context::Context;
 use crate::support::failure::invalid;
+use crate::support::follow::Follower;
 use crate::support::term::{self, Format};
+
+/// The time for which `set` waits for the minimum. It covers two samples of the load, a pause between steps and a job's start.
+const MINIMUM_WAIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 pub(crate) struct Autoscale {
@@ -58,12 +67,50 @@ pub(crate) fn autoscale(context: &Context, args: Autoscale) -> Result<()> {
             let target = target.ok_or_else(|| invalid("--requests or --cpu is required"))?;
             let rule = Rule { min, max, target };
             app = controller.call(&endpoints::AUTOSCALE_SET, &[&id, kind.as_str()], &rule)?;
+            if let Some(warning) = await_bounds(&controller, &app, &kind, &rule)? {
+                term::note(&format!("warning: {warning}"));
+            }
         }
         Verb::Remove { kind } => {
             app = controller.call(&endpoints::AUTOSCALE_DELETE, &[&id, kind.as_str()], &())?;
         }
     }
     show(context, &app)
+}
+
+/// Wait until the rule's minimum is up. Returns the reason if the jobs stay outside its bounds for now.
+fn await_bounds(controller: &Client, app: &App, kind: &ProcessType, rule: &Rule) -> Result<Option<String>> {
+    let (min, name) = (rule.min, &app.name);
+    let count = scale::counts(controller, app)?.get(kind).copied().unwrap_or(0);
+    let is_asleep = count == 0 && app.wake.contains_key(kind);
+    if is_asleep || (min..=rule.max).contains(&count) {
+        return Ok(None);
+    }
+    if count == 0 {
+        let command = format!("slipway scale {kind}={min} --app {name}");
+        return Ok(Some(format!("{kind} has no jobs, and autoscaling starts none; `{command}` does")));
+    }
+    if count > rule.max {
+        return Ok(Some(format!("{kind} keeps its {count} jobs for up to five minutes")));
+    }
+    if deployments::is_busy(controller, app)? {
+        return Ok(Some(format!("{kind} gets its {min} jobs only when the running deployment has ended")));
+    }
+    term::note(&format!("waiting for {min} jobs of {kind}"));
+    let follower = Follower::new("autoscaling stays on".to_owned());
+    loop {
+        let mut jobs = follower.poll(|| controller.call(&endpoints::JOBS, &[app.id.as_str()], &()))?;
+        jobs.retain(|job| job.process_type == *kind);
+        let up = jobs.iter().filter(|job| job.state == "up").count();
+        if up >= min as usize {
+            return Ok(None);
+        }
+        if follower.elapsed() >= MINIMUM_WAIT || jobs.iter().any(|job| job.state == "blocked") {
+            return Ok(Some(format!(
+                "{kind} has {up} of {min} jobs up; `slipway ps -A --app {name}` shows the others"
+            )));
+        }
+    }
 }
 
 fn show(context: &Context, app: &App) -> Result<()> {
