@@ -29,6 +29,9 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The time for which the stored counts may be others. Queued ones are stored a moment after the last deployment has ended.
 const QUEUE_LAG_MAX: Duration = Duration::from_secs(15);
 
+/// The exit status after SIGTERM, with which a drain or another change stops a healthy job.
+const STATUS_TERMINATED: i32 = 143;
+
 #[derive(Debug, Args)]
 pub(crate) struct Scale {
     /// TYPE=COUNT, such as web=3 worker=1; default: show the counts
@@ -60,7 +63,7 @@ fn timeout(text: &str) -> Result<u64, types::units::UnitError> {
 pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    let release = context.configured(&controller, &app)?;
+    let mut release = context.configured(&controller, &app)?;
     if args.counts.is_empty() {
         return show_scale(context, &controller, &app, &release);
     }
@@ -94,7 +97,11 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
         }
         let scaled = if args.no_wait { None } else { wait_for_turn(&controller, &app, &request, timeout)? };
         match scaled {
-            Some(release) => (scale.release, scale.old_processes) = (release, before),
+            Some(deployed) => {
+                scale.release = deployed.id.clone();
+                scale.old_processes = before;
+                release = deployed;
+            }
             None if is_busy => return if context.format == Format::Json { term::json(&scale) } else { Ok(()) },
             None => {}
         }
@@ -137,7 +144,7 @@ fn wait_for_turn(
     app: &App,
     request: &NewScale,
     timeout: Option<Duration>,
-) -> Result<Option<ReleaseId>> {
+) -> Result<Option<Release>> {
     let sequel = format!("the counts stay queued; `slipway deployments show --app {}` shows the deployment", app.name);
     let follower = Follower::new(sequel.clone());
     let id = [app.id.as_str()];
@@ -154,9 +161,9 @@ fn wait_for_turn(
             return Err(Fault::Timeout.error("not scaled yet: a deployment is still running").hint(sequel).into());
         }
     }
-    let release = follower.read(|| controller.call(&endpoints::APP_RELEASE, &id, &()))?;
+    let release = follower.read(|| controller.call_query(&endpoints::APP_RELEASE, &id, &[("values", "no")], &()))?;
     need_types(app, &release, &request.new_processes)?;
-    Ok(Some(release.id))
+    Ok(Some(release))
 }
 
 fn need_types(app: &App, release: &Release, wanted: &BTreeMap<ProcessType, u32>) -> Result<(), ApiError> {
@@ -196,7 +203,7 @@ fn watch_first_jobs(
         for job in follower.poll(|| controller.call(&endpoints::JOBS, &[app.id.as_str()], &()))? {
             if started.contains(&job.id)
                 && untried.contains(&&job.process_type)
-                && job.exit_status.is_some_and(|status| status != 0)
+                && job.exit_status.is_some_and(|status| status != 0 && status != STATUS_TERMINATED)
             {
                 let (name, why) = (job_name(&job), job.reason.as_deref().unwrap_or("it failed"));
                 let log = format!("slipway log -t {} --app {}", job.process_type, app.name);

@@ -94,13 +94,15 @@ fn queue(controller: &Controller, call: &Call, new: &NewScale) -> Result<Option<
         if let Some(row) = QUEUED_SCALES.get(&controller.store, &[app.id.as_str()])? {
             // They are made at once and end as one: whoever waits for either hears of it.
             id = row.value.request.id;
-            let before = row.value.asked;
+            let mut before = row.value.asked;
+            before.wake.retain(|kind, _| !new.new_processes.contains_key(kind));
             asked.new_processes = before.new_processes.into_iter().chain(asked.new_processes).into_map();
             asked.wake = before.wake.into_iter().chain(asked.wake).into_map();
             asked.new_tags = before.new_tags.into_iter().chain(asked.new_tags).into_map();
         }
         let mut after = app.clone();
         formations::remember_tags(&mut after, &release, &asked.new_tags)?;
+        formations::remember(&mut after, &release, &Counts::new(), new)?;
         let now = Some(now_text());
         let request = ScaleRequest {
             id,
