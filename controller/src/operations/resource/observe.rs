@@ -130,12 +130,8 @@ impl Snapshot {
             && (deployment.as_ref().is_some_and(|deployment| deployment.status == DeploymentStatus::Complete)
                 || self.record.variables.iter().any(is_in_use));
         let is_updated = has_used_it || self.edit().apply(&env) == env;
-        if let Some(deployment) = &deployment
-            && is_updated
-            && !is_busy
-            && operation.action != ResourceAction::Add
-        {
-            is_busy = has_old_jobs(controller, &app, deployment)?;
+        if is_updated && !is_busy && operation.action != ResourceAction::Add {
+            is_busy = has_old_jobs(controller, &app, deployment.as_ref())?;
         }
         let target = Target { is_busy, is_started: started.is_some(), is_updated };
         self.apps.push(TargetApp { app, release, env, deployment });
@@ -144,10 +140,11 @@ impl Snapshot {
 }
 
 /// A deployment ends while the jobs that it has replaced still finish their work, with the old variables.
-fn has_old_jobs(controller: &Controller, app: &App, deployment: &Deployment) -> Result<bool, ApiError> {
+fn has_old_jobs(controller: &Controller, app: &App, deployment: Option<&Deployment>) -> Result<bool, ApiError> {
     let is_old = |job: &Job| {
-        let is_replaced =
-            job.release == deployment.old_release && deployment.old_processes.contains_key(&job.process_type);
+        let is_replaced = deployment.is_some_and(|deployment| {
+            job.release == deployment.old_release && deployment.old_processes.contains_key(&job.process_type)
+        });
         job.release != app.release && (job.state == "stopping" || (is_replaced && job.state == "up"))
     };
     Ok(jobs::of_app(controller, app, false)?.iter().any(is_old))
