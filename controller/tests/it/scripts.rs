@@ -68,6 +68,32 @@ fn task_that_is_still_running_is_not_reported_as_started() {
 }
 
 #[test]
+fn task_whose_job_fits_no_host_is_not_reported_as_started() {
+    let world = World::new();
+    world.blog(0);
+    let cli = world.cli().app("blog");
+    cli.ok("task set report --limit memory=3G -- true");
+    let mut host = HOSTS.get(&world.store, &[HOST]).unwrap().unwrap().value;
+    host.capacity.memory_bytes = 2 << 30;
+    HOSTS.put(&world.store, &[HOST], &host, None).unwrap();
+    has(&cli.ok("task run report"), &["Task report waits", "memory"]);
+}
+
+#[test]
+fn minimum_of_autoscaling_is_up_when_the_command_returns() {
+    let world = World::new();
+    world.blog(0);
+    let cli = world.cli().app("blog");
+    let set = "autoscale set web --min 3 --max 5 --requests 9";
+    has(&cli.ok(set), &["warning", "slipway scale web=3 --app blog"]);
+    cli.ok("autoscale remove web");
+    cli.ok("scale web=1");
+    assert!(!cli.ok(set).contains("warning"));
+    assert_eq!(world.jobs("blog").iter().filter(|job| job.state == "up").count(), 3);
+    has(&cli.ok("autoscale set web --max 2 --requests 9"), &["keeps its 3 jobs"]);
+}
+
+#[test]
 fn memory_that_a_members_host_lacks_is_refused_before_the_member_stops() {
     let world = World::new();
     controller::install_providers(&world.store).unwrap();
@@ -103,6 +129,23 @@ fn queued_counts_are_there_when_scale_returns() {
 }
 
 #[test]
+fn queued_scale_sleeps_and_is_refused_as_a_direct_one() {
+    let world = World::new();
+    world.blog(1);
+    let cli = world.cli().app("blog");
+    for line in ["deployments set warmup=off", "process set mail -- true", "env set BEHAVE=never --no-wait"] {
+        cli.ok(line);
+    }
+    has(&cli.fails("scale mail=1 --wake --queue --no-wait"), &["receives no requests"]);
+    cli.ok("scale web=1 --wake --queue --no-wait");
+    let (is_ok, text) = beside(&cli, "scale web=2 --queue", "when the running deployment has ended", || {
+        cli.ok("deployments abort --no-wait");
+    });
+    assert!(is_ok, "{text}");
+    assert!(!cli.ok("scale").contains("sleeps"));
+}
+
+#[test]
 fn first_worker_that_crashes_after_its_start_fails_scale() {
     let world = World::new();
     world.blog(0);
@@ -118,7 +161,11 @@ fn first_worker_that_crashes_after_its_start_fails_scale() {
     assert!(!is_ok && text.contains("slipway log -t mail"), "{text}");
     cli.ok("scale mail=0");
     cli.ok("deployments set warmup=1s");
-    has(&cli.ok("scale mail=1"), &["stay up", "scale completed"]);
+    let (is_ok, text) = beside(&cli, "scale mail=1", "stay up", || {
+        let job = world.jobs("blog").into_iter().find(|job| job.state == "up").unwrap();
+        crate::host::say(&world.store, job.id.as_str(), JobState::Down(DownReason::Exited { code: 143 }));
+    });
+    assert!(is_ok && text.contains("scale completed"), "{text}");
 }
 
 #[test]
@@ -297,6 +344,29 @@ fn rotation_waits_for_the_jobs_that_have_the_old_credentials() {
     });
     assert!(is_ok, "{text}");
     assert_eq!(provider.logins(), [[2]]);
+}
+
+#[test]
+fn removal_waits_for_the_jobs_that_had_the_variables_before_they_were_unset() {
+    let world = World::new();
+    let provider = crate::resource_operations::Provider::start(&world);
+    world.blog(1);
+    let cli = world.cli().app("blog");
+    for line in ["resource add db", "env set BEHAVE=linger", "env unset DATABASE_URL"] {
+        cli.ok(line);
+    }
+    std::thread::scope(|scope| {
+        scope.spawn(|| cli.ok("resource remove db --yes --purge"));
+        let operations = || world.client.call(&endpoints::OPERATIONS, &["blog"], &()).unwrap();
+        testkit::wait_until("the removal begins", crate::world::LIMIT, || operations().pop());
+        world.other_deployment()();
+        let logins = provider.logins();
+        for job in world.jobs("blog").iter().filter(|job| job.state == "stopping") {
+            crate::host::say(&world.store, job.id.as_str(), JobState::Down(DownReason::Exited { code: 0 }));
+        }
+        assert_eq!(logins, [[1]]);
+    });
+    assert!(provider.logins().is_empty());
 }
 
 #[test]
