@@ -7,17 +7,22 @@ use api::controller::{self as endpoints, NewUndelete, Undeleted};
 use clap::{Args, Subcommand};
 use os::clock::WallTime;
 use rpc::{CallError, Client};
+use types::provider::Provider;
 use types::retention::{ClusterRetention, KEPT_MAX};
 use types::trash::{TrashEntry, TrashKind};
 use types::{ApiError, Code, Fault};
 
-use crate::data::resource::{explain_old_controller, follow_operation};
+use crate::data::resource::{explain_old_controller, follow_operation, path};
 use crate::support::context::Context;
+use crate::support::follow::Follower;
 use crate::support::input::confirm;
 use crate::support::term::{self, Format};
 
 /// The time for which an undelete waits for the old jobs to stop. A database has 90 seconds for that.
 const STOP_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The time for which an undelete waits for an app's datastores and jobs, as `scale` does for jobs.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The characters of an id that are shown, and the fewest that select an entry.
 const ID_CHARS: usize = 8;
@@ -213,6 +218,14 @@ pub(crate) fn undelete(context: &Context, args: Undelete) -> Result<()> {
     let new = NewUndelete { name: args.new_name.unwrap_or_default(), app: args.to.unwrap_or_default() };
     let undeleted = request(&controller, &entry, &new)?;
     undeleted.notes.iter().for_each(|note| term::note(note));
+    if undeleted.kind == TrashKind::App {
+        // The app is back either way, so a script must not repeat the command.
+        let problem = await_app(&controller, &undeleted.name)
+            .unwrap_or_else(|error| Some(format!("its state is unknown: {error:#}")));
+        if let Some(problem) = problem {
+            term::note(&format!("warning: {problem}; `slipway ps --app {}` shows its jobs", undeleted.name));
+        }
+    }
     if context.format == Format::Json {
         return term::json(&undeleted);
     }
@@ -220,10 +233,39 @@ pub(crate) fn undelete(context: &Context, args: Undelete) -> Result<()> {
     if let Some(operation) = undeleted.operation {
         let provider = controller.call(&endpoints::PROVIDER, &[operation.provider.as_str()], &())?;
         follow_operation(context, &controller, &provider, operation)?;
-    } else if undeleted.kind == TrashKind::App {
-        term::note(&format!("`slipway ps --app {}` shows its jobs as they start", undeleted.name));
     }
     Ok(())
+}
+
+/// Wait until an app's datastores serve and its jobs are up. Returns the part that has not started, in words.
+fn await_app(controller: &Client, app: &str) -> Result<Option<String>> {
+    let follower = Follower::new(format!("{app} is undeleted, and goes on starting"));
+    let providers = follower.read(|| controller.call(&endpoints::PROVIDERS, &[], &()))?;
+    let resources = follower.read(|| controller.call_query(&endpoints::RESOURCES, &[app], &[("values", "no")], &()))?;
+    for resource in resources {
+        if !providers.iter().any(|one| one.id == resource.provider && one.url.starts_with(Provider::BUILT_IN)) {
+            continue;
+        }
+        let read = || controller.call(&endpoints::DATASTORE, &path(&resource), &());
+        let mut view = follower.read(read)?.view;
+        term::note(&format!("waiting for datastore {}", view.wanted.name));
+        while view.serving().is_none() && !view.wanted.asleep {
+            if follower.elapsed() >= START_TIMEOUT {
+                return Ok(Some(format!("its datastore {} takes no writes yet", view.wanted.name)));
+            }
+            view = follower.poll(read)?.view;
+        }
+    }
+    loop {
+        let jobs = follower.poll(|| controller.call(&endpoints::JOBS, &[app], &()))?;
+        let Some(job) = jobs.iter().find(|job| matches!(job.state.as_str(), "pending" | "starting" | "blocked")) else {
+            return Ok(None);
+        };
+        if job.state == "blocked" || follower.elapsed() >= START_TIMEOUT {
+            let reason = job.reason.as_deref().unwrap_or("it is still starting");
+            return Ok(Some(format!("a job of {} is not up: {reason}", job.process_type)));
+        }
+    }
 }
 
 /// Send the request, and repeat it while the object's old jobs are stopping.

@@ -370,6 +370,23 @@ fn removal_waits_for_the_jobs_that_had_the_variables_before_they_were_unset() {
 }
 
 #[test]
+fn undelete_waits_for_its_jobs_and_names_one_that_fits_no_host() {
+    let world = World::new();
+    world.blog(2);
+    let cli = world.cli();
+    cli.ok("limit set web memory=3G --app blog");
+    cli.ok("delete blog --yes");
+    assert!(!cli.ok("undelete blog").contains("warning"));
+    assert_eq!(world.jobs("blog").iter().filter(|job| job.state == "up").count(), 2);
+
+    cli.ok("delete blog --yes");
+    let mut host = HOSTS.get(&world.store, &[HOST]).unwrap().unwrap().value;
+    host.capacity.memory_bytes = 2 << 30;
+    HOSTS.put(&world.store, &[HOST], &host, None).unwrap();
+    has(&cli.ok("undelete blog"), &["warning: a job of web is not up", "memory"]);
+}
+
+#[test]
 fn change_that_something_else_overrides_says_so() {
     let mut world = World::new();
     world.blog(2);

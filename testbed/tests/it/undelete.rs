@@ -25,11 +25,10 @@ fn delete_volume(cluster: &Cluster, volume: &str) -> String {
     output.stderr
 }
 
-fn await_row(cluster: &Cluster, variable: &str) {
+fn assert_row(cluster: &Cluster, variable: &str) {
     let database = Database::of(cluster, "shop", variable);
-    let read = || database.sql(cluster, "select note from notes");
-    let found = testkit::wait_for(ANSWER * 4, || (read().stdout == "kept\n").then_some(()));
-    assert!(found.is_some(), "{}\n{}", read(), cluster.slipway(&["ps", "--all-apps", "-A"]));
+    let read = database.sql(cluster, "select note from notes");
+    assert_eq!(read.stdout, "kept\n", "{read}\n{}", cluster.slipway(&["ps", "--all-apps", "-A"]));
 }
 
 #[test]
@@ -67,7 +66,7 @@ fn whole_app_returns(cluster: &Cluster, app: &App<'_>) {
     let _ = cluster.wait_answer("shop", ANSWER);
     assert_eq!(slipway(cluster, "env"), env);
     assert!(slipway(cluster, "route").contains("shop.example.com"));
-    await_row(cluster, "DATABASE_URL");
+    assert_row(cluster, "DATABASE_URL");
     assert_eq!(in_volume(cluster, "files", "cat /v/note"), "kept\n");
     let refs = app.git(&["ls-remote", "slipway"]).ok();
     assert!(refs.contains(app.git(&["rev-parse", "HEAD"]).ok().trim()), "{refs}");
@@ -78,7 +77,7 @@ fn database_and_volume_return(cluster: &Cluster) {
     let name = said.split("to undo: slipway undelete ").nth(1).unwrap_or_else(|| panic!("{said}")).trim();
     assert_eq!(slipway(cluster, "env").matches("postgres://").count(), 0);
     slipway(cluster, &format!("undelete {name} --as OLD"));
-    await_row(cluster, "OLD_URL");
+    assert_row(cluster, "OLD_URL");
 
     let said = delete_volume(cluster, "files");
     assert!(said.contains("to undo: slipway undelete shop/files"), "{said}");
