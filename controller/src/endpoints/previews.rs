@@ -84,7 +84,7 @@ fn list(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
             PreviewPhase::Failed => "failed",
             PreviewPhase::Ready if failure.is_some() => "failed",
             PreviewPhase::Ready if release.is_none() => "new",
-            PreviewPhase::Ready if preview.sleep.is_some() => "sleeping",
+            PreviewPhase::Ready if changes::sleep::is_asleep(controller, &app)? => "sleeping",
             PreviewPhase::Ready => "awake",
         };
         let mut urls = Map::new();

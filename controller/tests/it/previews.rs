@@ -82,30 +82,34 @@ fn scrub_of_another_apps_data_gets_nothing_from_the_parent() {
 
 /// An end in the future stands for a deployment that has taken longer than the idle time.
 #[test]
-fn idle_time_counts_from_the_end_of_a_deployment() {
+fn idle_time_counts_from_the_end_of_a_deployment_and_sleep_from_that_of_the_jobs() {
     let world = &World::new();
     world.app("blog");
     ask(world, Method::Put, "/apps/blog/preview-settings", json!({ "idle_s": 30 }));
     let state = |app: &str| world.client.call(&endpoints::APP, &[app], &()).unwrap().preview.unwrap();
-    let deploy = |branch: &str| {
+    let deploy = |branch: &str, behaviour: &str| {
         let new = NewPreview { branch: branch.to_owned(), ..NewPreview::default() };
         let app = world.client.call(&endpoints::PREVIEW_CREATE, &["blog"], &new).unwrap().id.to_string();
         wait_until("the preview", LIMIT, || (state(&app).phase == PreviewPhase::Ready).then_some(()));
-        world.ended(&world.deploy(&app, &world.release(&app, &["web"], &[])).unwrap())
+        world.ended(&world.deploy(&app, &world.release(&app, &["web"], &[("BEHAVE", behaviour)])).unwrap())
     };
     let end_at = |deployment: &Deployment, time: &str| {
         let ended = Deployment { finished_at: Some(time.to_owned()), ..deployment.clone() };
         api::objects::DEPLOYMENTS.put(&world.store, &[ended.id.as_str()], &ended, None).unwrap();
     };
-    let slow = deploy("slow");
+    let slow = deploy("slow", "linger");
     end_at(&slow, "2999-01-01T00:00:00Z");
-    let quick = deploy("quick");
+    let quick = deploy("quick", "up");
     wait_until("the later preview's sleep", LIMIT, || {
         state(quick.app.as_str()).sleep.filter(|sleep| sleep.includes_datastores)
     });
     assert!(state(slow.app.as_str()).sleep.is_none());
     end_at(&slow, "2020-01-01T00:00:00Z");
     wait_until("the earlier preview's sleep", LIMIT, || state(slow.app.as_str()).sleep);
+
+    let listed = world.client.call(&endpoints::PREVIEWS, &["blog"], &()).unwrap().previews;
+    let shown = |id| listed.iter().find(|one| one.id == id).unwrap().state.as_str();
+    assert_eq!([shown(quick.app), shown(slow.app)], ["sleeping", "awake"]);
 }
 
 #[test]

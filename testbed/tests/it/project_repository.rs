@@ -229,9 +229,8 @@ fn sleep_and_reset(shop: &Shop<'_>, preview: &str) {
     let Shop { host, laptop, .. } = shop;
     let [web, worker] = ["web", "worker"].map(|service| shop.app(preview, service));
     shop.sql(&worker, "delete from people");
-    testkit::wait_until("the sleep", LIMIT, || {
-        (list(host, "shop")[0].state == "sleeping" && laptop.jobs(&worker).is_empty()).then_some(())
-    });
+    testkit::wait_until("the sleep", LIMIT, || (list(host, "shop")[0].state == "sleeping").then_some(()));
+    assert!(laptop.jobs(&web).is_empty() && laptop.jobs(&worker).is_empty());
     assert_eq!(get(host, &web, "/").body, "web two");
     testkit::wait_until("the worker", LIMIT, || laptop.jobs(&worker).pop());
     assert_eq!(shop.sql(&worker, "select count(*) from people"), "0\n");

@@ -133,6 +133,19 @@ fn check_host(controller: &Controller, datastore: &Datastore) -> Result<(), ApiE
     Ok(())
 }
 
+/// Whether the jobs of a preview and of all its services have ended. Until then one may answer a request, which wakes nothing.
+pub(crate) fn is_asleep(controller: &Controller, app: &App) -> Result<bool, ApiError> {
+    let services = previews::services(&controller.store, &app.id)?;
+    for one in [app].into_iter().chain(&services) {
+        let Some(sleep) = one.preview.as_ref().and_then(|preview| preview.sleep.as_ref()) else { return Ok(false) };
+        // The jobs of tasks also run during the sleep.
+        if jobs::of_app(controller, one, false)?.iter().any(|job| sleep.counts.contains_key(&job.process_type)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// Take the next step towards sleep of a preview that has had no request for its idle time, unless it is in use otherwise.
 pub(crate) fn fall_asleep(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     let store = &controller.store;
