@@ -33,9 +33,12 @@ fn python(script: &str, route: Value, backend: SocketAddr) {
     let ports = [router.addrs[0], router.addrs[1], backend].map(|addr| addr.port().to_string());
     let mut command = Command::new(python);
     command.arg(format!("tests/peers/{script}")).args(ports).arg(dir.path().join("toy.pem"));
+    let errors = dir.path().join("errors");
+    command.stderr(std::fs::File::create(&errors).unwrap());
     let mut running = Running::start(command.env("SEEDS", testkit::seed_count().to_string()));
     let limit = Duration::from_secs(testkit::seed_count().max(120));
-    assert!(testkit::wait_until(script, limit, || running.0.try_wait().unwrap()).success(), "{script} has said why");
+    let status = testkit::wait_until(script, limit, || running.0.try_wait().unwrap());
+    assert!(status.success(), "{script}: {}", std::fs::read_to_string(errors).unwrap());
     wait("nothing is left", || {
         router.metrics().contains("connections_open 0\n") && router.get("/backends")[0]["in_flight"] == 0
     });

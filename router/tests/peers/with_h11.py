@@ -30,8 +30,13 @@ heard, faults, agreed = [], [], collections.Counter()
 UNICORN = gunicorn.config.Config()
 
 
-def requests(read):
-    """Whole requests, until the end."""
+def escape_target(text):
+    """h11 refuses a raw byte in a target, which the router escapes. Only the first request is changed: the rest may be content."""
+    return re.sub(rb"\A[^ \r\n]+ [^ \r\n]*", lambda line: line[0].replace(b"\x85", b"%85"), text)
+
+
+def requests(read, prepare=bytes):
+    """Whole requests, until the end. What follows each goes through `prepare`."""
     parser = h11.Connection(h11.SERVER)
     while not isinstance(event := parser.next_event(), h11.ConnectionClosed):
         if event is h11.NEED_DATA:
@@ -48,7 +53,7 @@ def requests(read):
             # RFC 9112 2.2 asks a server to pass over an empty line before a request, and h11 does not.
             rest, parser = parser.trailing_data[0].removeprefix(b"\r\n"), h11.Connection(h11.SERVER)
             if rest:
-                parser.receive_data(rest)
+                parser.receive_data(prepare(rest))
 
 
 def by_llhttp(text):
@@ -86,26 +91,31 @@ def accept(listener):
 
 
 threading.Thread(target=accept, args=[socket.create_server(("127.0.0.1", int(BACKEND)), reuse_port=True)], daemon=True).start()
-seeds, passed = int(os.environ["SEEDS"]) * 8, 0
+seeds, passed, pipelined = int(os.environ["SEEDS"]) * 8, 0, 0
 for seed in range(seeds):
     rng = random.Random(seed)
     text = bytearray(rng.choice(CORPUS) + rng.choice(CORPUS))
     for _ in range(rng.randint(1, 3)):
         at = rng.randrange(1, len(text))
         text[at : at + rng.choice([0, 0, 1, 4])] = rng.choice([b"", *WORDS])
-    # h11 refuses a raw byte in a target, which the router escapes. The hidden request stays as it is.
-    meant, escaped = [], re.sub(rb"(?:POST|GET) (?![^ ]*den|[^ ]*hid)[^ \r\n]*", lambda line: line[0].replace(b"\x85", b"%85"), text)
+    meant, read = [], io.BytesIO(escape_target(text)).read
     try:
-        meant.extend((head.method, head.target, content) for head, content in requests(io.BytesIO(escaped).read))
+        meant.extend((head.method, head.target, content) for head, content in requests(read, escape_target))
     except h11.RemoteProtocolError:
         pass
     heard.clear()
     with socket.create_connection(("127.0.0.1", PLAIN), timeout=30) as line:
         line.sendall(text)
+        # The router begins no further request once it has seen the client's FIN, so the answers come first.
+        answers = b""
+        while answers.count(b"HTTP/1.1 204") < len(meant) and (more := line.recv(1 << 16)):
+            answers += more
         line.shutdown(socket.SHUT_WR)
         while line.recv(1 << 16):
             pass
     assert not faults and heard == meant[: len(heard)], (seed, text, heard, meant, faults)
     passed += len(heard)
+    pipelined += len(heard) > 1
 assert passed > seeds / 4, f"only {passed} requests came through: nothing was compared"
+assert pipelined > seeds / 20, f"only {pipelined} connections carried a second request"
 assert min(agreed[by_llhttp], agreed[by_gunicorn]) > passed * 0.8, (passed, agreed)
