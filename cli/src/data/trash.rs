@@ -258,7 +258,8 @@ fn await_app(controller: &Client, app: &str) -> Result<Option<String>> {
     }
     loop {
         let jobs = follower.poll(|| controller.call(&endpoints::JOBS, &[app], &()))?;
-        let Some(job) = jobs.iter().find(|job| matches!(job.state.as_str(), "pending" | "starting" | "blocked")) else {
+        let starting = jobs.iter().find(|job| matches!(job.state.as_str(), "pending" | "starting"));
+        let Some(job) = starting.or_else(|| jobs.iter().find(|job| job.state == "blocked")) else {
             return Ok(None);
         };
         if job.state == "blocked" || follower.elapsed() >= START_TIMEOUT {
