@@ -83,7 +83,7 @@ fn await_bounds(controller: &Client, app: &App, kind: &ProcessType, rule: &Rule)
     let (min, name) = (rule.min, &app.name);
     let count = scale::counts(controller, app)?.get(kind).copied().unwrap_or(0);
     let is_asleep = count == 0 && app.wake.contains_key(kind);
-    if is_asleep || (min..=rule.max).contains(&count) {
+    if is_asleep {
         return Ok(None);
     }
     if count == 0 {
@@ -93,10 +93,10 @@ fn await_bounds(controller: &Client, app: &App, kind: &ProcessType, rule: &Rule)
     if count > rule.max {
         return Ok(Some(format!("{kind} keeps its {count} jobs for up to five minutes")));
     }
-    if deployments::is_busy(controller, app)? {
+    if count < min && deployments::is_busy(controller, app)? {
         return Ok(Some(format!("{kind} gets its {min} jobs only when the running deployment has ended")));
     }
-    term::note(&format!("waiting for {min} jobs of {kind}"));
+    let mut is_reported = false;
     let follower = Follower::new("autoscaling stays on".to_owned());
     loop {
         let mut jobs = follower.poll(|| controller.call(&endpoints::JOBS, &[app.id.as_str()], &()))?;
@@ -109,6 +109,9 @@ fn await_bounds(controller: &Client, app: &App, kind: &ProcessType, rule: &Rule)
             return Ok(Some(format!(
                 "{kind} has {up} of {min} jobs up; `slipway ps -A --app {name}` shows the others"
             )));
+        }
+        if !std::mem::replace(&mut is_reported, true) {
+            term::note(&format!("waiting for {min} jobs of {kind}"));
         }
     }
 }

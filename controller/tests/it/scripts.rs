@@ -323,6 +323,7 @@ fn scale_to_zero_waits_for_the_job_of_an_earlier_release() {
     cli.ok("env set BEHAVE=up");
     has(&cli.fails("scale web=0 --timeout 1"), &["(timeout)"]);
     for job in world.jobs("blog").iter().filter(|job| job.state == "stopping") {
+        crate::host::wait_stopping(&world.store, job.id.as_str());
         crate::host::say(&world.store, job.id.as_str(), JobState::Down(DownReason::Exited { code: 0 }));
     }
     cli.ok("scale web=0");
@@ -340,6 +341,7 @@ fn rotation_waits_for_the_jobs_that_have_the_old_credentials() {
         world.other_deployment()();
         assert_eq!(provider.logins(), [[1, 2]]);
         let old = world.jobs("blog").into_iter().find(|job| job.state == "stopping").unwrap();
+        crate::host::wait_stopping(&world.store, old.id.as_str());
         crate::host::say(&world.store, old.id.as_str(), JobState::Down(DownReason::Exited { code: 0 }));
     });
     assert!(is_ok, "{text}");
@@ -362,6 +364,7 @@ fn removal_waits_for_the_jobs_that_had_the_variables_before_they_were_unset() {
         world.other_deployment()();
         let logins = provider.logins();
         for job in world.jobs("blog").iter().filter(|job| job.state == "stopping") {
+            crate::host::wait_stopping(&world.store, job.id.as_str());
             crate::host::say(&world.store, job.id.as_str(), JobState::Down(DownReason::Exited { code: 0 }));
         }
         assert_eq!(logins, [[1]]);
@@ -375,15 +378,23 @@ fn undelete_waits_for_its_jobs_and_names_one_that_fits_no_host() {
     world.blog(2);
     let cli = world.cli();
     cli.ok("limit set web memory=3G --app blog");
-    cli.ok("delete blog --yes");
+    // A scheduler that learns of both changes at once keeps the jobs.
+    let delete = || {
+        cli.ok("delete blog --yes");
+        testkit::wait_until("the jobs end", crate::world::LIMIT, || {
+            api::cell::CLAIMS.list(&world.store, &[HOST]).unwrap().0.is_empty().then_some(())
+        });
+    };
+    delete();
     assert!(!cli.ok("undelete blog").contains("warning"));
     assert_eq!(world.jobs("blog").iter().filter(|job| job.state == "up").count(), 2);
 
-    cli.ok("delete blog --yes");
+    delete();
     let mut host = HOSTS.get(&world.store, &[HOST]).unwrap().unwrap().value;
     host.capacity.memory_bytes = 2 << 30;
     HOSTS.put(&world.store, &[HOST], &host, None).unwrap();
     has(&cli.ok("undelete blog"), &["warning: a job of web is not up", "memory"]);
+    has(&cli.ok("autoscale set web --min 2 --max 3 --cpu 70 --app blog"), &["web has 0 of 2 jobs up"]);
 }
 
 #[test]
@@ -401,6 +412,6 @@ fn change_that_something_else_overrides_says_so() {
     world.stop_scheduler();
     let (is_ok, text) = beside(&cli, "scale web=4", "scaling web", || drop(cli.ok("scale web=2 --no-wait")));
     assert!(!is_ok && text.contains("another change has set web=2"), "{text}");
-    cli.ok("autoscale set web --min 2 --max 5 --requests 9");
-    has(&cli.ok("scale web=1 --no-wait"), &["autoscaled from 2 to 5"]);
+    cli.ok("autoscale set web --max 5 --requests 9");
+    has(&cli.ok("scale web=6 --no-wait"), &["autoscaled from 1 to 5"]);
 }
