@@ -144,7 +144,8 @@ fn cluster_preview_has_scrubbed_data_and_cannot_reach_its_parent() {
     assert!(!reaches(&preview, &parents));
 
     inventory.wait_until_asleep(&cluster);
-    assert_eq!(list(&cluster, "notes")[0].state, "sleeping");
+    // The controller learns from its watch that the jobs have ended.
+    wait_until("the preview sleeps", LIMIT, || (list(&cluster, "notes")[0].state == "sleeping").then_some(()));
     assert_eq!(get(&cluster, &preview, "/notes").body, "public own");
 
     ids.extend(inventory.newer_apps(&cluster));
