@@ -38,6 +38,9 @@ struct Globals {
     /// Print listings as JSON
     #[arg(long, global = true)]
     json: bool,
+    /// Accept what the command destroys or makes less private, without a question
+    #[arg(short, long, global = true)]
+    yes: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -277,13 +280,14 @@ fn run(program: &'static Program, args: Vec<OsString>) -> Result<ExitCode> {
     }
     let format = if globals.json { Format::Json } else { Format::Table };
     // A variable that is set to nothing is not set.
-    let context = Context::new(
+    let mut context = Context::new(
         program,
         globals.config.filter(|path| !path.as_os_str().is_empty()),
         globals.app.filter(|name| !name.is_empty()),
         globals.cluster.filter(|name| !name.is_empty()),
         format,
     );
+    context.user = crate::support::consent::User::of(&matches, globals.yes).into();
     let outcome = match portable {
         Some(command) => dispatch(command, &context),
         None => program.host.expect("only a host adds commands").run(&matches, &context),
@@ -296,7 +300,9 @@ fn run(program: &'static Program, args: Vec<OsString>) -> Result<ExitCode> {
     if outcome.is_ok() {
         context.controllers.await_changes();
     }
-    outcome.map_err(|error| crate::support::flags::name_in(error, || self::command(program), &matches))
+    outcome.map_err(|error| {
+        crate::support::flags::name_in(context.explain_loss(error), || self::command(program), &matches)
+    })
 }
 
 fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {

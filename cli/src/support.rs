@@ -1,6 +1,7 @@
 //! Code that the commands share.
 
 pub mod barrier;
+pub mod consent;
 pub mod context;
 pub mod failure;
 pub(crate) mod flags;

@@ -3,6 +3,7 @@
 //! This layer imports `records`, and nothing from `operations`, `endpoints` or `loops`.
 
 pub(crate) mod apps;
+pub(crate) mod audience;
 pub(crate) mod container;
 pub(crate) mod credentials;
 pub(crate) mod datastores;

@@ -15,6 +15,7 @@ mod follow;
 pub(crate) mod formations;
 mod github;
 mod grpc;
+pub(crate) mod harms;
 pub(crate) mod images;
 mod imports;
 pub(crate) mod jobs;

@@ -360,3 +360,7 @@ pub(crate) const CONFIRMATIONS_MAX: usize = 20;
 
 /// The releases whose values are masked in a log, besides the current one. A value that was replaced may still be valid.
 pub(crate) const MASKED_RELEASES: usize = 100;
+
+/// The jobs of a preview of the role `app-preview`: of its process types, of its tasks, and one-off ones, each. A preview starts one
+/// job of each process type, and few apps have more types than this.
+pub(crate) const RESTRICTED_JOBS_MAX: usize = 8;

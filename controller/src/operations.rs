@@ -6,7 +6,7 @@
 pub(crate) mod compose;
 pub(crate) mod datastore_restore;
 mod import;
-mod preview;
+pub(crate) mod preview;
 mod resource;
 pub(crate) mod restore;
 mod runner;

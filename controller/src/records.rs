@@ -3,6 +3,7 @@
 //! This is the lowest layer. It imports none of the others.
 
 pub(crate) mod apps;
+pub(crate) mod audience;
 pub(crate) mod audit;
 pub(crate) mod change;
 pub(crate) mod cluster;
@@ -14,6 +15,7 @@ pub(crate) mod events;
 pub(crate) mod flynn;
 pub(crate) mod formations;
 pub(crate) mod github;
+pub(crate) mod harms;
 pub(crate) mod ids;
 pub(crate) mod index;
 pub(crate) mod inputs;
@@ -29,6 +31,7 @@ pub(crate) mod routes;
 pub(crate) mod secrets;
 pub(crate) mod sessions;
 pub(crate) mod state;
+pub(crate) mod traces;
 pub(crate) mod trash;
 pub(crate) mod users;
 pub(crate) mod watch;

@@ -116,10 +116,14 @@ pub fn run_with_loops(options: Options, loops: &Loops, shutdown: &Shutdown) -> R
     }
     deployments::mend_lists(&controller.store).map_err(RunError::Store)?;
     let service = |listener| table::service(Arc::clone(&controller), listener).replaceable();
-    let listening =
-        service(Listener::Inside).guarded(access::inside).on_error(access::record_refusal).listen(&inside, shutdown)?;
+    let listening = service(Listener::Inside)
+        .guarded(access::inside)
+        .assessed(crate::endpoints::harms::assess)
+        .on_error(access::record_refusal)
+        .listen(&inside, shutdown)?;
     let to_all = service(Listener::Outside)
         .guarded(access::outside)
+        .assessed(crate::endpoints::harms::assess)
         .on_error(access::record_refusal)
         .listen(&outside, shutdown)?;
     log::info!(socket:% = inside.display(), domain:% = controller.first_domain; "controller serves");

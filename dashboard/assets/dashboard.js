@@ -188,6 +188,8 @@ function element(name, className, text = "") {
 // Sends a form, shows its output in `result`, and returns its outcome.
 async function send(form, result, action = form.getAttribute("action")) {
   const body = new URLSearchParams(new FormData(form));
+  body.set("consent", form.dataset.consent ?? "none");
+  delete form.dataset.consent;
   const response = await fetch(action, { method: "POST", headers: { Accept: "application/x-ndjson" }, body });
   const output = Object.assign(element("pre", "console"), { tabIndex: 0 });
   for await (const line of jsonLines(response)) {
@@ -210,7 +212,10 @@ async function sendWithPasskey(form, result, start) {
       : navigator.credentials.get({ publicKey: PublicKeyCredential.parseRequestOptionsFromJSON(options) }));
     form.elements.credential.value = JSON.stringify(credential);
   } catch (error) {
-    return { problem: `The browser gave no passkey. ${error.message}` };
+    const advice = options.user
+      ? "Try again, or use a device with a screen lock."
+      : "Use the device that has your passkey. If it is lost, or you have none, ask an admin for an invitation.";
+    return { problem: `The browser gave no passkey (${error.name}). ${advice}` };
   }
   form.elements.state.value = state;
   return send(form, result);
@@ -234,6 +239,14 @@ async function submit(form) {
     const notice = element("p", "notice bad", outcome.problem);
     notice.setAttribute("role", "alert");
     result.append(notice);
+  } else if (outcome.question) {
+    const button = element("button", "danger", "Continue");
+    button.addEventListener("click", () => {
+      form.dataset.consent = outcome.question;
+      submit(form);
+    });
+    result.append(Object.assign(element("p", "notice warn", outcome.question), { role: "alert" }), button);
+    result.scrollIntoView({ block: "nearest" });
   } else if (outcome.message) {
     toast(message);
     form.closest("[popover]:popover-open")?.hidePopover();
@@ -342,10 +355,13 @@ async function checkInvitation(form) {
 
 const code = document.querySelector("[data-fragment]");
 if (code) {
-  code.value = location.hash.slice(1);
+  for (const field of document.querySelectorAll("[data-fragment]")) field.value = location.hash.slice(1);
   history.replaceState(null, "", location.pathname + location.search);
   addEventListener("hashchange", () => location.reload());
   if (code.form.elements.joins && code.value) checkInvitation(code.form);
+} else if (location.pathname === "/sign-in") {
+  // Redirects carry the fragment of an app's URL here, and from the next page back to the app.
+  for (const next of document.querySelectorAll("[name=next]")) next.value += location.hash;
 }
 for (const output of document.querySelectorAll("[data-follow]")) output.scrollTop = output.scrollHeight;
 toast(sessionStorage.getItem("toast") ?? "");

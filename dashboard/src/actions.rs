@@ -65,6 +65,7 @@ pub(crate) const TABLE: &[Action] = &[
     action("/apps/:app/config/apply", AppDeploy, |request, form, _| config::apply(request, form)),
     action("/apps/:app/config/reveal", AppDeploy, |request, form, _| config::reveal(request, form)),
     action("/apps/:app/config/unset", AppDeploy, |request, form, _| config::unset(request, form)),
+    action("/apps/:app/domains/visitors", AppAdmin, |request, form, _| app::set_visitors(request, form)),
     action("/apps/:app/domains/add", AppAdmin, |request, form, _| app::add_domain(request, form)),
     action("/apps/:app/domains/:type/:route/login", AppAdmin, |request, form, _| app::set_login(request, form)),
     action("/apps/:app/domains/:type/:route/remove", AppAdmin, |request, form, _| app::remove_domain(request, form)),
@@ -92,6 +93,10 @@ pub(crate) const TABLE: &[Action] = &[
     action("/people/:user/grant", AppAdmin, |request, form, _| people::give_role(request, form)),
     action("/people/:user/revoke", AppAdmin, |request, form, _| people::take_role(request, form)),
     action("/people/:user/remove", ClusterAdmin, |request, form, _| people::remove_user(request, form)),
+    action("/people/:user/sign-ins/:passkey/remove", ClusterAdmin, |request, _, _| people::remove_sign_in(request)),
+    action("/account/provider/link", AppRead, |request, _, progress| {
+        crate::sign_in::start_link(request, progress.exchange)
+    }),
     action("/account/passkeys/start", AppRead, |request, _, _| people::start_passkey(request)),
     action("/account/passkeys/add", AppRead, |request, form, _| people::add_passkey(request, form)),
     action("/account/passkeys/:passkey/remove", AppRead, |request, _, _| people::remove_passkey(request)),

@@ -1,12 +1,14 @@
 //! Responses: whole pages, and the progress and outcome of actions.
 
 use std::io::Write as _;
+use std::sync::{Mutex, PoisonError};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use rpc_server::serve::{Call, Exchange};
 use serde_json::{Value, json};
 use types::ApiError;
+use types::harm::{Harm, HarmKind};
 
 use crate::render::{error_data, render};
 
@@ -115,6 +117,7 @@ impl<'a, 'b> Progress<'a, 'b> {
             return Ok(());
         }
         let mut last = match outcome {
+            Err(error) if error.fault() == types::Fault::ConsentRequired => json!({ "question": error.message }),
             Ok(Outcome::Done(message)) => json!({ "message": message }),
             Ok(Outcome::Data(data)) => json!({ "data": data }),
             Ok(Outcome::Go(message, location)) => json!({ "message": message, "go": location }),
@@ -133,4 +136,39 @@ impl<'a, 'b> Progress<'a, 'b> {
         }
         Ok(())
     }
+}
+
+/// Asks before an action makes something less private, or locks people out. For what it destroys, its dialog has been the question.
+#[derive(Debug, Default)]
+pub(crate) struct Harms {
+    /// The question that the user has accepted. It is absent for a browser without scripts, which gets a warning afterwards.
+    pub(crate) consent: Option<String>,
+    pub(crate) warnings: Mutex<Vec<String>>,
+}
+
+impl Harms {
+    pub(crate) fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl rpc::client::Consenter for Harms {
+    fn decide(&self, harms: &[Harm]) -> Result<(), ApiError> {
+        let named = harms.iter().filter(|harm| harm.kind != HarmKind::Destroys);
+        let actions = Vec::from_iter(named.map(|harm| harm.action.as_str())).join("; ");
+        let question = format!("This will {actions}.");
+        match &self.consent {
+            _ if actions.is_empty() => {}
+            None => self
+                .warnings
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(format!("warning: you chose to {actions}")),
+            Some(given) if *given == question => {}
+            Some(_) => return Err(types::Fault::ConsentRequired.error(question)),
+        }
+        Ok(())
+    }
+
+    fn accepted(&self, _: &[Harm]) {}
 }

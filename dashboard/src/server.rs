@@ -188,7 +188,9 @@ impl Dashboard {
         match admitted {
             Ok((form, action, mut request)) => {
                 let changes = api::barrier::Changes::default();
-                request.api = changes.of(request.api);
+                let consent = form.required("consent").ok().map(str::to_owned);
+                let harms = std::sync::Arc::new(reply::Harms { consent, ..reply::Harms::default() });
+                request.api = changes.of(request.api).consenting(std::sync::Arc::<reply::Harms>::clone(&harms));
                 let outcome = request
                     .enter_app()
                     .and_then(|_| request.need_role(action.role))
@@ -196,6 +198,7 @@ impl Dashboard {
                 if outcome.is_ok() && changes.take() {
                     progress.warnings = api::barrier::wait(&request.api);
                 }
+                progress.warnings.extend(harms.take());
                 progress.finish(outcome, &|template, data| request.render(template, data))
             }
             Err(error) => progress.finish(Err(error), &anonymous),

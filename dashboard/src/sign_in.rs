@@ -26,6 +26,11 @@ use crate::request::{FIRST_CALL_TIMEOUT, Request, address, client, cookie};
 const FORM_AGE_S: u64 = 86_400;
 const PROVIDER_AGE_S: u64 = 900;
 
+/// The purposes of a visit to the provider besides a sign-in, in its cookie. The first is followed by an invitation's code, and the
+/// second by a digest of the session that has begun it.
+const JOINS: &str = "joins ";
+const LINKS: &str = "links ";
+
 /// A request that may be a part of signing in.
 pub(crate) struct SignIn<'a> {
     pub(crate) api: &'a Client,
@@ -80,6 +85,7 @@ impl SignIn<'_> {
         let data = json!({
             "csrf": security::csrf_token(&nonce),
             "next": local_path(self.call.query("next").unwrap_or("/")),
+            "app_host": self.call.query("next").and_then(app_host),
             "has_ended": self.call.query("ended").is_some(),
             "is_link": is_link && !is_from_app,
             "is_invitation": self.call.path() == INVITATION_PATH,
@@ -97,7 +103,11 @@ impl SignIn<'_> {
         let next = local_path(form.raw("next"));
         let client = client(self.call);
         let session = match self.call.path() {
-            OIDC_PATH => return self.start_oidc(next, exchange),
+            OIDC_PATH => {
+                let code = form.text("code").split('.').next().unwrap_or_default();
+                let purpose = if form.raw("joins") == "on" { format!("{JOINS}{code}") } else { String::new() };
+                return self.throttled(|| start_oidc(self.api, self.origin, (next, &purpose), exchange));
+            }
             "/sign-in/passkey/start" => {
                 // The fragment of an invitation link also has the API's address.
                 let code = form.text("code").split('.').next().map(|code| Confidential(code.to_owned()));
@@ -132,19 +142,6 @@ impl SignIn<'_> {
         Ok(Outcome::Go(format!("Signed in as {}", session.session.name), next.to_owned()))
     }
 
-    fn start_oidc(&self, next: &str, exchange: &mut Exchange<'_>) -> Result<Outcome, ApiError> {
-        let verifier = os::entropy::secret();
-        let request = OidcStart {
-            redirect_uri: format!("{}{OIDC_PATH}", self.origin),
-            state: derive("state ", &verifier),
-            challenge: derive("", &verifier),
-        };
-        let url = self.throttled(|| Ok(self.api.call(&endpoints::SIGN_IN_OIDC_START, &[], &request)?))?;
-        let value = format!("{verifier}:{}", percent_encode(next));
-        exchange.add_header("Set-Cookie", &set_cookie(OIDC_COOKIE, &value, PROVIDER_AGE_S));
-        Ok(Outcome::Go(String::new(), url))
-    }
-
     /// Returns the page to go to.
     fn finish_oidc(&self, exchange: &mut Exchange<'_>) -> Result<String, ApiError> {
         let refusal = |message: String| ApiError::new(Code::Forbidden, message).hint("sign in again");
@@ -156,15 +153,64 @@ impl SignIn<'_> {
             let reason = self.call.query("error_description").or(self.call.query("error")).unwrap_or("no reason given");
             return Err(refusal(format!("the provider refused the sign-in: {}", os::text::printable(reason, 200))));
         };
+        let (next, purpose) = next.split_once(':').unwrap_or((next, ""));
+        let purpose = percent_decode(purpose).unwrap_or_default();
         let request = OidcSignIn {
+            invitation: purpose.strip_prefix(JOINS).map(|code| Confidential(code.to_owned())),
             redirect_uri: format!("{}{OIDC_PATH}", self.origin),
             code: Confidential(code.to_owned()),
             verifier: Confidential(verifier.to_owned()),
             client: client(self.call),
         };
-        keep_session(exchange, &self.throttled(|| Ok(self.api.call(&endpoints::SIGN_IN_OIDC, &[], &request)?))?);
+        if let Some(begun_by) = purpose.strip_prefix(LINKS) {
+            let session = cookie(self.call, SESSION_COOKIE).filter(|session| derive(LINKS, session) == begun_by);
+            let session =
+                session.ok_or_else(|| refusal("the session that began to link this account has ended".into()))?;
+            self.api.clone().header("Authorization", format!("Bearer {session}")).call(
+                &endpoints::IDENTITY_LINK,
+                &[],
+                &request,
+            )?;
+        } else {
+            keep_session(exchange, &self.throttled(|| Ok(self.api.call(&endpoints::SIGN_IN_OIDC, &[], &request)?))?);
+        }
         Ok(local_path(&percent_decode(next).unwrap_or_default()).to_owned())
     }
+}
+
+fn start_oidc(
+    api: &Client,
+    origin: &str,
+    (next, purpose): (&str, &str),
+    exchange: &mut Exchange<'_>,
+) -> Result<Outcome, ApiError> {
+    let verifier = os::entropy::secret();
+    let request = OidcStart {
+        redirect_uri: format!("{origin}{OIDC_PATH}"),
+        state: derive("state ", &verifier),
+        challenge: derive("", &verifier),
+    };
+    let url = api.call(&endpoints::SIGN_IN_OIDC_START, &[], &request)?;
+    let value = format!("{verifier}:{}:{}", percent_encode(next), percent_encode(purpose));
+    exchange.add_header("Set-Cookie", &set_cookie(OIDC_COOKIE, &value, PROVIDER_AGE_S));
+    Ok(Outcome::Go(String::new(), url))
+}
+
+/// Send a user who is signed in to the provider, to link their account there. The form's origin has been checked to be our own.
+pub(crate) fn start_link(request: &Request<'_>, exchange: &mut Exchange<'_>) -> Result<Outcome, ApiError> {
+    let purpose = format!("{LINKS}{}", derive(LINKS, cookie(request.call, SESSION_COOKIE).unwrap_or_default()));
+    start_oidc(&request.api, request.call.header("origin").unwrap_or_default(), ("/account", &purpose), exchange)
+}
+
+/// The host name of the app whose login has sent the browser here, if `next` is that step.
+fn app_host(next: &str) -> Option<String> {
+    let query = next.strip_prefix(types::login::DASHBOARD_PATH)?.strip_prefix('?')?;
+    let url = query.split('&').find_map(|pair| pair.strip_prefix("url="))?;
+    let url = String::from_utf8(data_encoding::BASE64URL_NOPAD.decode(url.as_bytes()).ok()?).ok()?;
+    let is_name = |host: &&str| {
+        host.len() < 260 && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte))
+    };
+    url.split('/').nth(2).filter(is_name).map(str::to_owned)
 }
 
 /// The result of a WebAuthn ceremony, which the script has put into a form.

@@ -65,6 +65,9 @@ pub(crate) fn serve(session: &Session<'_>, mut stream: &UnixStream) -> Result<()
         outcome
     });
     let is_refused = outcome.is_err();
+    if let Err(error) = &outcome {
+        crate::session::record_refusal(&session.context.user_controller, &session.context.app.name, error);
+    }
     let outcome = outcome.flatten().map_err(|error| {
         log::warn!(app:% = session.context.app.name, by:% = session.context.user, code:% = error.code; "push failed");
         error.fault()

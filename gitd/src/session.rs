@@ -31,6 +31,13 @@ fn may_not_deploy(user: &str, app: &App) -> ApiError {
         .hint(format!("this requires a key or token with --role app-deploy --for {name}"))
 }
 
+/// Put a push that was refused before its build into the audit log. A failure to do so changes nothing for the pusher.
+pub(crate) fn record_refusal(controller: &Client, app: &AppName, error: &ApiError) {
+    if let Err(error) = controller.call(&endpoints::PUSH_REFUSAL, &[app.as_str()], &error.told()) {
+        log::debug!(error:% = error; "refused push not recorded");
+    }
+}
+
 impl<'a> Session<'a> {
     /// Authorizes the command for the user whose credentials `controller` sends.
     pub(crate) fn open(
@@ -41,15 +48,23 @@ impl<'a> Session<'a> {
     ) -> Result<Session<'a>, ApiError> {
         let Command { verb, app: name } = command;
         let who = controller.call(&endpoints::WHOAMI, &[], &())?;
+        let refused = |error: ApiError| {
+            if *verb == Verb::ReceivePack {
+                record_refusal(&controller, name, &error);
+            }
+            error
+        };
         let app =
             controller.call(&endpoints::APP, &[name.as_str()], &()).map_err(|error| match error.is_not_found() {
-                true => ApiError::not_found("app", name.as_str())
-                    .hint(format!("create it with `slipway create {name}`, or check `git remote -v`")),
+                true => refused(
+                    ApiError::not_found("app", name.as_str())
+                        .hint(format!("create it with `slipway create {name}`, or check `git remote -v`")),
+                ),
                 false => error.into(),
             })?;
         let role = who.grant.role_for(&app).filter(|_| !app.is_system());
         if *verb == Verb::ReceivePack && role < Some(Role::AppPreview) {
-            return Err(may_not_deploy(&who.name, &app));
+            return Err(refused(may_not_deploy(&who.name, &app)));
         }
         // The quota is per app, since a user can create any number of keys and tokens.
         let ticket = receiver.sessions.admit(app.id.to_string()).ok_or_else(|| {

@@ -360,6 +360,11 @@ impl Engine {
         self.broadcast(|| Message::Timeouts(timeouts));
     }
 
+    /// Replaces the trusted proxies, for the next request of each connection.
+    pub(crate) fn set_proxies(&self, proxies: &types::route::TrustedProxies) {
+        self.broadcast(|| Message::Proxies(proxies.clone()));
+    }
+
     /// Subscribes to the requests of a route.
     pub(crate) fn tap(&self, tap: &Tap) {
         self.broadcast(|| Message::Tap(tap.clone()));

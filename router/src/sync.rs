@@ -15,7 +15,7 @@ use api::discovery::{
     BLOCKED, INSTANCES, InstanceState, LOADS, OBSERVERS, Observer, SERVICES, SHARES, WANTED, observer_interval,
 };
 use api::objects::ROUTES;
-use api::router::{TIMEOUTS, TIMEOUTS_ROW};
+use api::router::{PROXIES, TIMEOUTS, TIMEOUTS_ROW, VISITORS};
 use os::signal::Shutdown;
 use os::text::chain;
 use router_core::{Change, Instance, Logins, Progress};
@@ -24,7 +24,8 @@ use serde::de::DeserializeOwned;
 use stdx::Instant;
 use store_client::table::{Row, RowChange, Table, TableEvent, TableWatch};
 use store_client::{LeaseId, LeaseKeeper, Repeat, StoreClient, StoreError, Txn};
-use types::route::Route;
+use types::host::STORE_FORMAT;
+use types::route::{Route, TrustedProxies};
 use types::{HostId, RouteId, ServiceName};
 
 use crate::limits::{DRAIN_DEFAULT, LOADS_GAP, LOADS_RETRY, OBSERVER_TTL, REPORT_GAP, TXN_OPS_MAX};
@@ -53,6 +54,8 @@ struct Follower {
     engine: Arc<Engine>,
     shutdown: Shutdown,
     host: Option<HostId>,
+    /// The proxies that the router's flags name.
+    own_proxies: TrustedProxies,
     /// Whether the workers have received the initial listing.
     has_listed: Arc<AtomicBool>,
 }
@@ -73,7 +76,7 @@ impl Follower {
 type Follow = fn(&Follower);
 
 /// The watch threads, with their names.
-const TABLES: [(&str, Follow); 9] = [
+const TABLES: [(&str, Follow); 11] = [
     ("routes", follow_routes),
     ("instances", follow_instances),
     ("formations", follow_wanted),
@@ -83,6 +86,8 @@ const TABLES: [(&str, Follow); 9] = [
     ("blocked", follow_blocked),
     ("readiness", follow_readiness),
     ("logins", follow_logins),
+    ("visitors", follow_visitors),
+    ("proxies", follow_proxies),
 ];
 
 /// Watches the store, and starts accepting clients once all tables are loaded.
@@ -103,6 +108,7 @@ pub(crate) fn start(
             engine: Arc::clone(engine),
             shutdown: shutdown.clone(),
             host: options.job.host(),
+            own_proxies: options.settings.trusted_proxies(),
             has_listed: Arc::default(),
         };
         listed.push(Arc::clone(&follower.has_listed));
@@ -178,6 +184,25 @@ fn follow_logins(follower: &Follower) {
         os::entropy::fill(&mut entropy);
         let logins = Logins::new(rows.values().map(|row| row.value.clone()), entropy);
         follower.engine.apply(vec![Change::Logins(Arc::new(logins))]);
+        follower.listed();
+    }
+}
+
+fn follow_visitors(follower: &Follower) {
+    let mut rows = BTreeMap::new();
+    for event in follower.watch(&VISITORS) {
+        event.apply(&mut rows);
+        let apps = rows.values().map(|row| (row.id.clone(), row.value.clone())).collect();
+        follower.engine.apply(vec![Change::Audience(Arc::new(apps))]);
+        follower.listed();
+    }
+}
+
+fn follow_proxies(follower: &Follower) {
+    let mut rows = BTreeMap::new();
+    for event in follower.watch(&PROXIES) {
+        event.apply(&mut rows);
+        follower.engine.set_proxies(rows.get(TIMEOUTS_ROW).map_or(&follower.own_proxies, |row| &row.value));
         follower.listed();
     }
 }
@@ -286,7 +311,7 @@ impl Reporter {
         let quick = self.store.clone().retry_timeout(Duration::from_millis(500));
         let (mut is_open, mut reported): (bool, Option<(Observer, LeaseId)>) = (false, None);
         // From here on, a host that stops an instance waits for this router.
-        while !self.report(&quick, Observer::default(), keeper.id()) {
+        while !self.report(&quick, Observer { store_format: STORE_FORMAT, ..Observer::default() }, keeper.id()) {
             if self.shutdown.wait_for(REPORT_GAP) {
                 return;
             }
@@ -306,7 +331,8 @@ impl Reporter {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             let (Progress { seen, drained, .. }, lease) = (self.engine.progress(), keeper.id());
-            let progress = Observer { seen, drained, missing_port: self.engine.missing_port() };
+            let progress =
+                Observer { seen, drained, missing_port: self.engine.missing_port(), store_format: STORE_FORMAT };
             // Before the first listing there is nothing to report, nor when all workers have ended.
             is_due = progress.seen > 0 && progress.seen < u64::MAX && reported != Some((progress, lease));
             if is_due && os::clock::now() >= report_at {

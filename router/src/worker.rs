@@ -45,6 +45,8 @@ pub(crate) enum Message {
     Listeners(Vec<Listener>),
     /// Replace the timeouts of client connections.
     Timeouts(ClientTimeouts),
+    /// Replace the trusted proxies.
+    Proxies(types::route::TrustedProxies),
     /// Reply with the worker's counters.
     Survey(SyncSender<Survey>),
     /// Reply with the load of each service.
@@ -311,6 +313,7 @@ impl Worker {
                 self.deliver_all(&Event::Tick);
                 self.due.extend(self.h2_clients.iter().map(|(key, _)| Client::H2(key)));
             }
+            Message::Proxies(proxies) => self.change_settings(|settings| settings.set_proxies(proxies)),
             Message::Survey(reply) => drop(reply.try_send(Survey::of(self.now, &self.routing, &self.counts))),
             Message::Loads(reply) => drop(reply.try_send(self.routing.loads(self.now))),
             Message::Flush(marker) => drop(marker),
@@ -334,9 +337,12 @@ impl Worker {
             let there: Vec<usize> = there.map(|(index, _)| index).collect();
             self.deliver(&there, &Event::Leave { by });
         }
-        if due.has_new_logins {
-            let lost = self.downs.iter().filter(|(_, down)| down.session.has_lost_login());
-            self.deliver(&Vec::from_iter(lost.map(|(index, _)| index)), &Event::LoginEnded);
+        if due.has_new_access {
+            let lost = self.downs.iter().filter(|(_, down)| down.session.has_lost_access(&self.routing));
+            let lost = Vec::from_iter(lost.map(|(index, _)| index));
+            // All are told before any is driven, which could give its index to another session.
+            lost.iter().for_each(|index| self.feed(*index, Event::AccessEnded));
+            lost.iter().for_each(|index| self.drive(*index));
         }
         self.deliver(&due.awaited, &Event::Retry);
     }

@@ -164,8 +164,8 @@ impl Catalog {
 
 /// The explanation of a new app's password.
 pub const PASSWORD_NOTE: &str = "the app's URLs take this password with any user name, so that no stranger gets its setup page; it is \
-                                 not shown again. Once you have an account, remove `routes` from the file and deploy it. Until then, \
- the app gets no header Authorization, which its API may need";
+                                 not shown again. Once you have an account, remove the `x-slipway` with its digest from the file and deploy it. Until then, \
+ the app gets no header Authorization, which its API may need, and its TCP ports admit nobody";
 
 /// A random password for [`Choices`].
 #[must_use]

@@ -153,6 +153,14 @@ impl<S: Supplier> Deployment<'_, S> {
 
     /// An earlier controller refuses the names of volumes, `on-failure` and the copy of data. It gets the request without them.
     fn ask(&mut self) -> Result<ComposePlan, CallError> {
+        let mut all = self.request.project.services.values().map(|service| &service.settings);
+        if all.any(|one| {
+            one.visitors != types::audience::AudienceSettings::default()
+                || one.routes.iter().any(|route| route.policy.needs_visitors_format())
+        }) {
+            endpoints::require_guards(&self.controller().call(&endpoints::STATUS, &[], &())?.data)
+                .map_err(CallError::Refused)?;
+        }
         loop {
             let error = match self.controller().call(&endpoints::COMPOSE_PLAN, &[self.name], &self.request.project) {
                 Err(CallError::Refused(error)) if error.message.contains("unknown field `") => error,

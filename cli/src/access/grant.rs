@@ -110,6 +110,19 @@ pub(crate) fn losses(old: (&Grant, Option<&str>), new: (&Grant, Option<&str>), a
     lost
 }
 
+/// Refuse an app that does not exist, before a host opens its API for the new credential.
+pub(super) fn check_apps(controller: &rpc::Client, scopes: &[String]) -> anyhow::Result<()> {
+    for name in scopes
+        .iter()
+        .filter(|scope| api::users::Scope::of_project(scope).is_none() && *scope != types::access::METRICS_SCOPE)
+    {
+        controller
+            .call(&api::controller::APP, &[name], &())
+            .map_err(|error| crate::support::context::named(error, "app", name))?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

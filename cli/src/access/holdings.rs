@@ -31,10 +31,11 @@ pub(super) fn credentials(title: &str, holdings: &Holdings) {
 
 /// Print everything else, each with the command that ends it.
 pub(super) fn remains(holdings: &Holdings) {
+    section("Stopping", holdings.stopped.iter().cloned());
     let tokens = holdings.service_tokens.iter().map(|one| format!("{}: slipway token remove {}", token(one), one.name));
     let keys = holdings.service_keys.iter().map(|one| format!("{}: slipway key remove {}", key(one), one.fingerprint));
     section("Created for the team, and still valid", tokens.chain(keys));
-    section("Invited", holdings.invited.iter().map(|name| format!("user {name}")));
+    section("Invited", holdings.invited.iter().map(|name| format!("user {name}: slipway user remove {name}")));
     let (secrets, objects): (Vec<_>, Vec<_>) = holdings.traces.iter().partition(|trace| trace.kind == "secret");
     let set_up = |trace: &Trace| {
         let app = trace.app_name.as_ref().map(|name| format!(" --app {name}")).unwrap_or_default();
@@ -45,7 +46,16 @@ pub(super) fn remains(holdings: &Holdings) {
             _ => format!("an alert destination of {owner}: slipway alert remove {}", trace.object),
         }
     };
-    section("Set up, and still in use", objects.into_iter().map(set_up));
+    // An earlier controller sends only the traces.
+    if holdings.objects.is_empty() {
+        section("Set up, and still in use", objects.into_iter().map(set_up));
+    }
+    for (title, is_in_trash) in
+        [("Set up, and still in use", false), ("In the trash, and in use again after an undelete", true)]
+    {
+        let listed = holdings.objects.iter().filter(|one| one.is_in_trash == is_in_trash);
+        section(title, listed.map(|one| format!("{}: {}", one.description, one.command)));
+    }
     let read = |trace: &Trace| {
         format!(
             "{}: {}, last at {}",

@@ -10,8 +10,8 @@ use types::compose::META_PROJECT;
 use crate::access::browser;
 use crate::apps::open;
 use crate::support::context::Context;
+use crate::support::failure;
 use crate::support::term::{self, Format};
-use crate::support::{failure, input};
 
 /// The name of an app that a scope stands for: itself, or one of `project:NAME[/ENVIRONMENT]`.
 fn app_of(context: &Context, scope: Option<String>) -> Result<String> {
@@ -40,6 +40,13 @@ pub(crate) fn set(context: &Context, scope: Option<String>, protection: &Protect
     term::note(
         "deleting, purging, restoring over data and ending backups now need a person's confirmation in the browser",
     );
+    match controller.call(&endpoints::STRICTNESS, &[], &()) {
+        Ok(rules) if rules.strict => term::note("so do erasing its history and making it less private"),
+        Ok(_) => term::note(
+            "warning: a token can still erase its history and make it less private, until a cluster-admin runs `slipway user strict on`",
+        ),
+        Err(_) => {}
+    }
     term::note(
         "code and commands that run in the app can still change its data; `slipway backups` shows whether that can be undone",
     );
@@ -67,6 +74,5 @@ pub(crate) fn await_confirmation(context: &Context, error: &anyhow::Error) -> Re
     let controller = context.controller()?;
     let person = browser::wait(|| Ok(controller.call(&endpoints::CONFIRMATION, &[id], &())?.confirmed_by))?;
     term::note(&format!("confirmed by {person}"));
-    input::skip_confirmations();
     Ok(true)
 }

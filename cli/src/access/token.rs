@@ -59,6 +59,7 @@ pub(crate) fn token(context: &Context, args: Tokens) -> Result<()> {
         Verb::Create { name, grant: flags, metrics } => {
             let (role, apps) =
                 if metrics { (Role::AppRead, vec![METRICS_SCOPE.to_owned()]) } else { flags.resolve(context)? };
+            grant::check_apps(&context.controller()?, &apps)?;
             create(context, &NewToken { name, role, apps, expires_in_s: flags.lifetime_s(), service: flags.service })
         }
         Verb::Remove { token, descendants, consent } => {

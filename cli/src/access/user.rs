@@ -7,8 +7,9 @@ use types::Fault;
 use types::access::Role;
 
 use crate::access::holdings;
+use crate::data::resource::operation::explain_old_controller;
 use crate::support::context::Context;
-use crate::support::input::Consent;
+use crate::support::input::{self, Consent};
 use crate::support::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -42,6 +43,22 @@ enum Verb {
         role: Option<Role>,
         #[command(flatten)]
         scopes: Scopes,
+        /// Also remove the user's passkeys and their link to the identity provider, as after the loss of a device
+        #[arg(long)]
+        reset: bool,
+    },
+    /// Remove a user's lost passkey, or their link to the identity provider
+    Reset {
+        /// User name
+        name: String,
+        /// A passkey's id from `user show`, or `provider`
+        passkey: String,
+    },
+    /// Show or switch the stricter permissions that new clusters have
+    Strict {
+        /// on or off
+        #[arg(value_parser = types::units::switch, action = clap::ArgAction::Set)]
+        state: Option<bool>,
     },
     /// Give a user a role, in place of any other for the same scope
     Grant {
@@ -87,10 +104,12 @@ pub(crate) fn user(context: &Context, args: Users) -> Result<()> {
             let detail = context.controller()?.call(&endpoints::USER, &[name.as_deref().unwrap_or(CURRENT)], &())?;
             show(context, &detail)
         }
-        Verb::Invite { name, role, scopes } => {
+        Verb::Strict { state } => strict(context, state),
+        Verb::Reset { name, passkey } => remove_sign_in(context, &name, &passkey),
+        Verb::Invite { name, role, scopes, reset } => {
             let apps = context.scope(scopes.apps);
             let role = role.or((!apps.is_empty()).then_some(Role::AppDeploy));
-            invite(context, NewUser { name, role, apps, address: None })
+            invite(context, NewUser { name, role, apps, address: None, reset })
         }
         Verb::Grant { name, role, scopes } => set_role(context, &name, Some(role), scopes),
         Verb::Revoke { name, scopes } => set_role(context, &name, None, scopes),
@@ -155,15 +174,79 @@ fn show(context: &Context, detail: &UserDetail) -> Result<()> {
     line("Roles", &roles(user));
     user.provider.iter().for_each(|issuer| line("Provider", issuer));
     user.lapses_at.iter().for_each(|end| line("Lapses", &format!("{end}, unless they sign in there again")));
-    user.passkeys
-        .iter()
-        .for_each(|passkey| line("Passkey", &format!("{}, created {}", passkey.client, passkey.created_at)));
+    user.passkeys.iter().for_each(|passkey| {
+        line(
+            "Passkey",
+            &format!("{}  for {}, in {}, created {}", passkey.id, passkey.site, passkey.client, passkey.created_at),
+        )
+    });
     holdings::credentials("Credentials", &detail.holdings);
     holdings::remains(&detail.holdings);
     Ok(())
 }
 
-fn invite(context: &Context, new: NewUser) -> Result<()> {
+fn strict(context: &Context, state: Option<bool>) -> Result<()> {
+    let controller = context.controller()?;
+    let now = match state {
+        Some(strict) => controller.call(&endpoints::STRICTNESS_SET, &[], &endpoints::Strictness { strict }),
+        None => controller.call(&endpoints::STRICTNESS, &[], &()),
+    };
+    let now = now.map_err(|error| explain_old_controller(error, "user strict"))?;
+    if context.format == Format::Json {
+        return term::json(&now);
+    }
+    term::out(if now.strict { "on" } else { "off" });
+    term::note(
+        "while it is on:\n  protection also covers erasing history, making an app less private, removing the last admin, and `domain set`\n  \
+         the role app-preview cannot take a domain, and has a limit on jobs\n  \
+         an invitation gives no role to an account that has only the invited address",
+    );
+    Ok(())
+}
+
+fn remove_sign_in(context: &Context, name: &str, passkey: &str) -> Result<()> {
+    let detail = context.controller()?.call(&endpoints::USER_SIGN_IN_DELETE, &[name, passkey], &());
+    let detail = detail.map_err(|error| explain_old_controller(error, "user reset"))?;
+    if context.format == Format::Json {
+        return term::json(&detail);
+    }
+    let way = if passkey == "provider" {
+        "the link to the identity provider".to_owned()
+    } else {
+        format!("the passkey {passkey}")
+    };
+    term::out(&format!("Removed {way} of {name}, and signed its browsers out"));
+    note_credentials(&detail);
+    if detail.user.passkeys.is_empty() && detail.user.provider.is_none() {
+        term::note(&format!("next: slipway user invite {name}"));
+    }
+    Ok(())
+}
+
+/// A lost device may also have a token or a key.
+fn note_credentials(detail: &UserDetail) {
+    for token in &detail.holdings.tokens {
+        term::note(&format!("their token {} still works; to end it: slipway token remove {}", token.name, token.id));
+    }
+    for key in &detail.holdings.keys {
+        term::note(&term::field(&format!(
+            "their key {} still works; to end it: slipway key remove {}",
+            key.comment, key.fingerprint
+        )));
+    }
+}
+
+fn invite(context: &Context, mut new: NewUser) -> Result<()> {
+    let controller = context.controller()?;
+    super::grant::check_apps(&controller, &new.apps)?;
+    let known = controller.call(&endpoints::USER, &[&new.name], &()).ok();
+    if !new.reset && context.user.is_asked() && known.as_ref().is_some_and(|known| !known.user.passkeys.is_empty()) {
+        new.reset = input::agrees(&format!(
+            "{} has a passkey already. Remove all their ways to sign in, as after the loss of a device?",
+            new.name
+        ))?;
+    }
+    let reset = if new.reset { known } else { None };
     let address = match context.elsewhere()? {
         Some(cluster) => cluster.address,
         None => context.local_host()?.open_api(context)?.0.to_string(),
@@ -178,6 +261,17 @@ fn invite(context: &Context, new: NewUser) -> Result<()> {
     term::out(&invitation.url.0);
     term::note(&format!("send them this link, which works once until {}", invitation.expires_at));
     term::note("they open it in a browser, or give it to `slipway login`, which also sets up the CLI and git");
+    if let Some(before) = &reset {
+        term::note("their earlier passkeys and their link to the identity provider are removed");
+        note_credentials(before);
+    }
+    for passkey in &user.passkeys {
+        let (client, id) = (term::field(&passkey.client), &passkey.id);
+        term::note(&format!(
+            "warning: their passkey in {client} still works; if it is lost: slipway user reset {} {id}",
+            user.name
+        ));
+    }
     if user.roles.is_empty() {
         term::note(&format!("next: slipway user grant {} --role app-deploy --for APP", user.name));
     }

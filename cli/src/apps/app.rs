@@ -10,6 +10,7 @@ use types::app::{App, META_SYSTEM_APP};
 use crate::access::key;
 use crate::data::trash::{self, Purge};
 use crate::routes::acme;
+use crate::routes::route::audience;
 use crate::support::context::{Context, REMOTE, no_app, route_url};
 use crate::support::follow;
 use crate::support::git_remote::{self, Receiver};
@@ -231,13 +232,14 @@ pub(crate) fn show(context: &Context) -> Result<()> {
             Err(error) if error.fault() == Fault::NoSuchEndpoint => Vec::new(),
             answer => answer?,
         };
+    let guards = audience::of(&controller, &app)?;
     let operations = follow::operations(&controller, &app)?;
     let host_loss =
         controller.call(&endpoints::APP_HOST_LOSS, &[app.id.as_str()], &()).ok().filter(|_| !is_system(&app));
     if context.format == Format::Json {
         let all = serde_json::json!({
             "operations": operations, "app": app, "release": release, "urls": urls, "git": git, "jobs": jobs, "conditions": conditions,
-            "host_loss": host_loss,
+            "host_loss": host_loss, "visitors": guards,
         });
         return term::json(&all);
     }
@@ -251,6 +253,22 @@ pub(crate) fn show(context: &Context) -> Result<()> {
     }
     for url in &urls {
         term::out(&format!("URL      {url}"));
+    }
+    if let Some(guards) = &guards {
+        term::out(&format!("Admits   {}", guards.visitors));
+        let is_plain =
+            guards.visitors.is_default() && guards.addresses.iter().all(|one| one.kind == "route" && !one.is_exception);
+        if !is_plain {
+            for one in &guards.addresses {
+                let kind = if matches!(one.kind.as_str(), "route" | "host_port") {
+                    String::new()
+                } else {
+                    format!(" ({})", one.kind)
+                };
+                term::out(&format!("         {}{kind}: {}", one.address, audience::guard(one)));
+            }
+        }
+        audience::warn(guards);
     }
     if !is_system(&app) {
         term::out(&format!("Git      {git}"));

@@ -22,6 +22,7 @@ use crate::apps::export::{QUIET_MAX, Watched};
 use crate::jobs::scale;
 use crate::releases::deployments;
 use crate::releases::stack::layers_here;
+use crate::routes::route::audience;
 use crate::support::context::Context;
 use crate::support::term::{self, Format};
 
@@ -89,11 +90,15 @@ pub(crate) fn import(context: &Context, args: &Import) -> Result<()> {
     let mut contents = archive::read(&mut input, &mut begin, &mut store)?;
     override_variables(&mut contents, variables);
     let name = wanted.unwrap_or_else(|| contents.app.name.clone());
+    if !contents.app.visitors.is_default() || contents.routes.iter().any(|route| route.policy.needs_visitors_format()) {
+        endpoints::require_guards(&controller.call(&endpoints::STATUS, &[], &())?.data)?;
+    }
     warn_of_architecture(&controller, &mut contents, &name);
     let (new, notes) = request::build(&contents, &name, &front.domain, artifacts(&controller, &contents)?);
     let imported = submit::submit(&controller, &new)?;
     imported.warnings.iter().map(describe).chain(notes).for_each(|note| term::note(&note));
     let app = controller.call(&endpoints::APP, &[imported.app.as_str()], &())?;
+    audience::of(&controller, &app)?.iter().for_each(audience::warn);
     if let Some(deployment) = &imported.deployment {
         follow(&controller, &app, deployment, new.scale.as_ref())?;
     } else if new.release.is_some() {

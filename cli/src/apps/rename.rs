@@ -21,8 +21,19 @@ pub(crate) fn rename(context: &Context, args: Rename) -> Result<()> {
     let front = context.front()?;
     let controller = context.controller()?;
     let old = context.app(&controller)?;
+    let certified = || {
+        let routes = controller.call(&endpoints::ROUTES, &[old.id.as_str()], &());
+        routes
+            .map(|all| all.iter().filter(|route| route.certificate.as_ref().is_some_and(|one| !one.automatic)).count())
+    };
+    let certified_before = certified()?;
     let request = AppRename { name: args.name, keep_url: args.keep_url };
     let app = controller.clone().repeating().call(&endpoints::APP_RENAME, &[old.id.as_str()], &request)?;
+    if certified()? < certified_before {
+        term::note(
+            "warning: the uploaded certificate does not cover the new URL; `slipway route update DOMAIN -c FILE` uploads another",
+        );
+    }
     let receiver = Receiver::of(&front);
     if git_remote::points_to(&receiver, old.name.as_str()) {
         git_remote::add(context, &receiver, app.name.as_str())?;

@@ -135,7 +135,8 @@ fn download(controller: &Client, out: impl Write) -> Result<(BackupIndex, Summar
     let asking = controller.clone().header("Accept", "application/json".to_owned());
     let latest = || asking.call(&endpoints::BACKUP_RECORD, &[], &()).ok();
     let before = latest().map(|record| record.id);
-    let input = controller.request(&endpoints::BACKUP.method, endpoints::BACKUP.path, &[], Body::None)?;
+    let path = format!("{}?format={}", endpoints::BACKUP.path, types::host::STORE_FORMAT);
+    let input = controller.request(&endpoints::BACKUP.method, &path, &[], Body::None)?;
     let (mut tee, mut summary) = (Tee { input, out: BufWriter::new(out), unwritten: None }, Summary::default());
     let verified = BackupIndex::verify(&mut tee, &mut |object| summary.see(object));
     if let Some(error) = tee.unwritten.take() {

@@ -103,6 +103,11 @@ fn ask_controller(context: &Context, seen: &mut Seen) -> Vec<types::host_loss::A
     seen.dns = known(seen, "the domain's DNS", crate::routes::domain::serve::check(&controller)).unwrap_or_default();
     let rule = known(seen, "host ports", controller.call(&endpoints::HOST_PORT_RULE, &[], &()));
     seen.has_open_host_ports = rule.is_some_and(|rule| !rule.restricted);
+    seen.access = known(seen, "guards and sign-ins", controller.call(&endpoints::ACCESS_REVIEW, &[], &()));
+    if let Some(proxies) = known(seen, "trusted proxies", controller.call(&endpoints::PROXIES, &[], &())) {
+        seen.trusted_headers =
+            if proxies.settings.trusted_proxies.is_empty() { None } else { Some(proxies.settings.trusted_headers) };
+    }
     let report = known(seen, "failover", controller.call(&endpoints::HOST_LOSS, &[], &())).unwrap_or_default();
     seen.loss_warnings = report.warnings;
     report.apps

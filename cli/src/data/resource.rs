@@ -9,7 +9,7 @@ use api::controller::{self as endpoints, NewDatastore, NewProvider, NewResourceO
 use clap::{Args, Subcommand};
 use rpc::Client;
 use serde_json::Value;
-use types::app::{App, Map};
+use types::app::App;
 use types::provider::{Provider, Resource};
 use types::resource_operation::ResourceAction;
 use types::stack::{Distribution, Layer};
@@ -20,6 +20,7 @@ use crate::data::trash::Purge;
 use crate::releases::deployments::DeployOptions;
 use crate::releases::{release, stack};
 use crate::support::context::{Context, named};
+use crate::support::failure;
 use crate::support::term::{self, Format};
 use crate::support::terminal;
 
@@ -196,15 +197,11 @@ pub(crate) fn resource(context: &Context, args: Resources) -> Result<()> {
         Verb::Attach { resource } => {
             let all = controller.call(&endpoints::ALL_RESOURCES, &[], &())?;
             let found = one_of(all, &providers, &resource)?;
-            let [provider, id] = path(&found);
-            let found = controller.call(&endpoints::RESOURCE_ATTACH, &[provider, id, app.id.as_str()], &())?;
-            give(context, &controller, &app, &found.env)
+            attach_or_detach(context, &controller, &app, &found, ResourceAction::Attach)
         }
         Verb::Detach { resource } => {
             let found = find(&controller, &app, &providers, &resource)?;
-            take(context, &controller, &app, &found)?;
-            let [provider, id] = path(&found);
-            controller.call(&endpoints::RESOURCE_DETACH, &[provider, id, app.id.as_str()], &())?;
+            attach_or_detach(context, &controller, &app, &found, ResourceAction::Detach)?;
             term::out(&format!("Detached {}; it stays as it is", found.id));
             term::note(&format!("`slipway resource remove {:.8}` removes it once no app has it", found.id.as_str()));
             Ok(())
@@ -307,7 +304,7 @@ pub(crate) fn add(
     operation::run(context, controller, app, provider, &new, &[])
 }
 
-/// Rotate or remove a resource.
+/// Run an operation on an existing resource.
 fn change(
     context: &Context,
     controller: &Client,
@@ -327,30 +324,32 @@ fn change(
     operation::run(context, controller, app, &provider, &new, purge.query())
 }
 
-/// Give the app what it needs to use a resource.
-fn give(context: &Context, controller: &Client, app: &App, env: &Map) -> Result<()> {
-    let names: Vec<&str> = env.keys().map(String::as_str).collect();
-    release::change(context, controller, app, &DeployOptions::default(), &format!("set {}", names.join(", ")), |new| {
-        new.env.extend(env.clone());
+fn attach_or_detach(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    resource: &Resource,
+    action: ResourceAction,
+) -> Result<()> {
+    if controller.call(&endpoints::STATUS, &[], &())?.data.store_format >= types::host::VISITORS_FORMAT {
+        match change(context, controller, app, resource, action, Purge::default()) {
+            Err(error) if failure::refusal(&error).is_some_and(|refusal| refusal.fault() == Fault::VersionsDiffer) => {}
+            outcome => return outcome,
+        }
+    }
+    // A cluster with an earlier version has no such operation. The request that it may refuse comes first.
+    let (endpoint, verb) = match action {
+        ResourceAction::Attach => (&endpoints::RESOURCE_ATTACH, "set"),
+        _ => (&endpoints::RESOURCE_DETACH, "unset"),
+    };
+    let [provider, id] = path(resource);
+    let answered = controller.call(endpoint, &[provider, id, app.id.as_str()], &())?;
+    let names = Vec::from_iter(resource.env.keys().map(String::as_str)).join(", ");
+    release::change(context, controller, app, &DeployOptions::default(), &format!("{verb} {names}"), |new| {
+        match action {
+            ResourceAction::Attach => new.env.extend(answered.env.clone()),
+            _ => new.env.retain(|name, value| resource.env.get(name) != Some(value)),
+        }
         Ok(())
     })
-}
-
-/// Take that from it again, but for what somebody has changed since.
-fn take(context: &Context, controller: &Client, app: &App, resource: &Resource) -> Result<()> {
-    let names: Vec<&str> = resource.env.keys().map(String::as_str).collect();
-    if context.release(controller, app)?.is_none() {
-        return Ok(());
-    }
-    release::change(
-        context,
-        controller,
-        app,
-        &DeployOptions::default(),
-        &format!("unset {}", names.join(", ")),
-        |new| {
-            new.env.retain(|name, value| resource.env.get(name) != Some(value));
-            Ok(())
-        },
-    )
 }

@@ -147,6 +147,9 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
                 return Ok(());
             };
             let from_job = job_and_path(&controller, &app, &kind, &source, &path)?;
+            crate::support::plan::check(context, &controller, &app, options.how(), |new| {
+                add_mount(new, &app, (&name, &kind, &path))
+            })?;
             create(&patient, &app, &name, &NewAppVolume { from_job, ..NewAppVolume::default() })?;
             if options.no_wait {
                 term::note(&format!(
@@ -371,23 +374,31 @@ fn attach(
     path: String,
 ) -> Result<()> {
     full(&app.id, name)?;
-    let is_at_path = |volume: &ProcessVolume| normal_path(&volume.path) == normal_path(&path);
     release::change(context, controller, app, options, &format!("attach {name} to {kind} at {path}"), |new| {
-        let process = release::process(new, kind)?;
-        let wanted = ProcessVolume { path: path.clone(), name: Some(name.to_owned()), each_host: false };
-        if let Some(other) = process.volumes.iter().find(|volume| is_at_path(volume) && volume.name != wanted.name) {
-            let hint = match &other.name {
-                Some(other) => format!("first run `slipway volume detach {other} {kind} --app {}`", app.name),
-                None => "choose another path, or remove that volume with `slipway releases update FILE`".to_owned(),
-            };
-            let other = other.name.as_deref().unwrap_or("another volume");
-            return Err(Fault::Conflict.error(format!("{kind} has {other} at {path} already")).hint(hint));
-        }
-        if !process.volumes.iter().any(is_at_path) {
-            process.volumes.push(wanted);
-        }
-        Ok(())
+        add_mount(new, app, (name, kind, &path))
     })
+}
+
+fn add_mount(
+    new: &mut endpoints::NewRelease,
+    app: &App,
+    (name, kind, path): (&str, &ProcessType, &str),
+) -> Result<(), types::ApiError> {
+    let is_at_path = |volume: &ProcessVolume| normal_path(&volume.path) == normal_path(path);
+    let process = release::process(new, kind)?;
+    let wanted = ProcessVolume { path: path.to_owned(), name: Some(name.to_owned()), each_host: false };
+    if let Some(other) = process.volumes.iter().find(|volume| is_at_path(volume) && volume.name != wanted.name) {
+        let hint = match &other.name {
+            Some(other) => format!("first run `slipway volume detach {other} {kind} --app {}`", app.name),
+            None => "choose another path, or remove that volume with `slipway releases update FILE`".to_owned(),
+        };
+        let other = other.name.as_deref().unwrap_or("another volume");
+        return Err(Fault::Conflict.error(format!("{kind} has {other} at {path} already")).hint(hint));
+    }
+    if !process.volumes.iter().any(is_at_path) {
+        process.volumes.push(wanted);
+    }
+    Ok(())
 }
 
 fn detach(

@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use api::controller::{self as endpoints, NewRelease, NewScale};
-use appspec::next_release;
 use clap::Args;
 use stdx::IntoTree as _;
 use types::app::{App, Priority};
@@ -60,7 +59,12 @@ pub(super) fn remove_scaled(
     if tags.iter().filter_map(|(name, _)| scaled.remove(*name)).count() == 0 {
         return Ok(());
     }
-    edit(&mut next_release::copy(app, context.coming(controller, app)?.as_ref(), ""))?;
+    crate::support::plan::check(context, controller, app, options.how(), |new| {
+        edit(new)?;
+        // They would conflict with those that are about to be removed.
+        release::process(new, kind)?.tags.retain(|name, _| tags.iter().all(|(own, _)| own != name));
+        Ok(())
+    })?;
     term::note(&format!("this replaces tags that {kind} was scaled with"));
     if !options.dry_run {
         let when_busy = if options.follows() { WhenBusy::Queue } else { WhenBusy::Refuse };

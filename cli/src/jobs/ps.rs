@@ -99,21 +99,30 @@ pub(crate) fn kill(context: &Context, args: &Kill) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let query: &[(&str, &str)] = if args.now { &[("now", "1")] } else { &[] };
+    // `ps` prints TYPE.ID.
+    let id = |typed: &str| typed.rsplit('.').next().unwrap_or(typed).to_owned();
+    let (mut jobs, mut operations) = (Vec::new(), Vec::new());
     for typed in &args.jobs {
-        // `ps` prints TYPE.ID.
-        let id = typed.rsplit('.').next().unwrap_or(typed);
         let is_operation = || {
             crate::support::follow::operations(&controller, &app)
                 .is_ok_and(|all| all.iter().any(|one| one.id.starts_with(typed)))
         };
-        match controller.call_query(&endpoints::JOB_STOP, &[app.id.as_str(), id], query, &()) {
-            Ok(_) => term::out(&format!("Stopping {typed}")),
-            Err(error) if error.is_not_found() && is_operation() => {
-                let cancelled = controller.call(&endpoints::OPERATION_CANCEL, &[app.id.as_str(), typed], &())?;
-                term::out(&format!("Cancelling the {}", cancelled.summary));
-            }
-            Err(error) => return Err(named(error, "job", typed)),
+        match controller.call(&endpoints::JOB, &[app.id.as_str(), &id(typed)], &()) {
+            Err(error) if error.is_not_found() && is_operation() => operations.push(typed),
+            Err(error) if error.is_not_found() => return Err(named(error, "job", typed)),
+            _ => jobs.push(typed),
         }
+    }
+    // Operations need the higher role, so they come first.
+    for typed in operations {
+        let cancelled = controller.call(&endpoints::OPERATION_CANCEL, &[app.id.as_str(), typed], &())?;
+        term::out(&format!("Cancelling the {}", cancelled.summary));
+    }
+    for typed in jobs {
+        controller
+            .call_query(&endpoints::JOB_STOP, &[app.id.as_str(), &id(typed)], query, &())
+            .map_err(|error| named(error, "job", typed))?;
+        term::out(&format!("Stopping {typed}"));
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::io::Read as _;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -22,9 +23,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(50);
 /// The output that is kept of a command, from its end, and of a page.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 
-/// The interval of progress notifications, in seconds. Many clients restart their timeout with each.
-const PROGRESS_INTERVAL_S: u64 = 5;
-
 pub(super) struct Output {
     pub(super) text: String,
     pub(super) has_failed: bool,
@@ -33,20 +31,19 @@ pub(super) struct Output {
 struct Runner<'a> {
     context: &'a Context,
     cancel: &'a Shutdown,
-    progress: &'a dyn Fn(u64),
-    start: stdx::Instant,
+    preview: &'a OnceLock<String>,
 }
 
-/// `progress` gets the seconds since the start.
+/// `preview` gets the name of the app that a deployment is for.
 pub(super) fn run(
     context: &Context,
     task: &Task,
     app: Option<&str>,
     cancel: &Shutdown,
-    progress: &dyn Fn(u64),
+    preview: &OnceLock<String>,
 ) -> Output {
     let named = app.filter(|name| !name.is_empty()).map(|name| context.with_app(name));
-    let runner = Runner { context: named.as_ref().unwrap_or(context), cancel, progress, start: os::clock::now() };
+    let runner = Runner { context: named.as_ref().unwrap_or(context), cancel, preview };
     runner.run(task).unwrap_or_else(|error| {
         let hint = crate::support::failure::refusal(&error).and_then(|refusal| refusal.hint.clone());
         Output {
@@ -87,7 +84,7 @@ impl Runner<'_> {
                 Ok(Output { text: names.join("\n"), has_failed: false })
             }
             Task::Page(path) => self.page(path),
-            Task::More(_) => unreachable!("the server has the pages"),
+            Task::More(_) | Task::Wait(_) => unreachable!("the server has the pages and the tasks"),
         }
     }
 
@@ -109,11 +106,10 @@ impl Runner<'_> {
             )));
         }
         let command = ["deploy".to_owned(), path.to_string_lossy().into_owned(), format!("--preview={branch}")];
+        let new = endpoints::NewPreview { branch: branch.to_owned(), pull_request: None, is_untrusted: false };
+        let own = self.context.controller()?.call(&endpoints::PREVIEW_CREATE, &[&self.context.app_name()?], &new)?;
+        self.preview.get_or_init(|| own.name.to_string());
         let output = self.command(&command, DEPLOY_TIMEOUT)?;
-        let controller = self.context.controller()?;
-        let previews = controller.call(&endpoints::PREVIEWS, &[&self.context.app_name()?], &())?.previews;
-        let own = previews.iter().find(|one| one.preview.pull_request.is_none() && one.preview.branch == branch);
-        let Some(own) = own else { return Ok(output) };
         let said = mask(output.text.trim_end(), &values(&self.context.with_app(own.name.as_str()))?);
         Ok(Output { text: format!("{said}\nThe preview is the app {}.", own.name), ..output })
     }
@@ -142,7 +138,7 @@ impl Runner<'_> {
             }
             output
         })?;
-        let (start, mut reported) = (os::clock::now(), os::clock::now().since(self.start).as_secs());
+        let start = os::clock::now();
         let (has_failed, end) = loop {
             if let Some(status) = child.try_wait()? {
                 break (
@@ -154,11 +150,6 @@ impl Runner<'_> {
                 // The cluster stops a job whose client has gone. A deployment goes on.
                 let _ = child.kill().and_then(|()| child.wait());
                 break (true, Some(format!("stopped after {} s", timeout.as_secs())));
-            }
-            let seconds = os::clock::now().since(self.start).as_secs();
-            if seconds >= reported + PROGRESS_INTERVAL_S {
-                reported = seconds;
-                (self.progress)(seconds);
             }
         };
         let text = plain(&collector.join().expect("a panic aborts"));
@@ -179,8 +170,9 @@ impl Runner<'_> {
         addresses.extend(front.added_by.is_empty().then_some(IpAddr::V4(Ipv4Addr::LOCALHOST)));
         let url = format!("{}/{}", route_url(&front, route), path.trim_start_matches('/'));
         let is_private = url.starts_with("https:") || addresses.iter().all(IpAddr::is_loopback);
-        let has_login = routes.iter().any(|route| route.policy.login);
-        if route.policy.login && !is_private {
+        let needs_login = |route: &Route| types::audience::Admission::of(route, &app.visitors).visitors.login;
+        let has_login = routes.iter().any(needs_login);
+        if needs_login(route) && !is_private {
             let text = format!("{url} has a login and no HTTPS, so the token would cross the network in clear text");
             return Err(types::Fault::Validation
                 .error(text)

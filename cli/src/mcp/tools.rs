@@ -22,6 +22,8 @@ pub(super) enum Task {
     VariableNames,
     Page(String),
     More(String),
+    /// The id of a task that has outlasted its call. Default: the latest.
+    Wait(Option<u64>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +106,7 @@ const fn reader(
     Tool { name, about, parameters, effect: Effect::Reads, reading, task }
 }
 
-pub(super) static TOOLS: [Tool; 16] = [
+pub(super) static TOOLS: [Tool; 17] = [
     reader("apps", "Show your identity and role, and list the apps that you can see.", &[], Listing, |given| {
         Task::Read(vec![given.command("whoami", &[], None), given.command("apps", &[], None)])
     }),
@@ -185,10 +187,17 @@ pub(super) static TOOLS: [Tool; 16] = [
         Listing,
         |given| Task::More(given.text("cursor")),
     ),
+    reader(
+        "wait",
+        "Wait for the outcome of a tool that was still running, such as deploy_preview. Call it again while it says that the work continues.",
+        &[("id", Kind::Number(1_000_000_000), "The id in that result. Default: the latest")],
+        Log,
+        |given| Task::Wait(given.0["id"].as_u64()),
+    ),
     Tool {
         name: "deploy_preview",
         about: "Build a directory, with its uncommitted changes, and deploy it to the preview of a branch, which is created if needed. \
-            Production is not changed. Waits for the outcome, and returns the cause of a failure.",
+            Production is not changed. Returns the outcome, with the cause of a failure, or after 45 s an id for the tool wait.",
         parameters: &[
             PARENT,
             ("branch", Kind::Required, "The branch that names the preview; it need not exist in git"),
@@ -205,12 +214,15 @@ pub(super) static TOOLS: [Tool; 16] = [
             PREVIEW,
             ("command", Kind::Required, "The command, for /bin/sh -c"),
             ("timeout", Kind::Number(3_600), "Seconds after which it is stopped. Default: 120"),
+            ("volume", Kind::Optional, "A volume to mount, as NAME:PATH; this is the flag -v"),
         ],
         effect: Effect::Destroys,
         reading: Log,
         task: |given| {
-            let command =
-                given.command("run --no-tty -- /bin/sh -c", &[], None).into_iter().chain([given.text("command")]);
+            let command = given
+                .command("run --no-tty", &["volume"], Some("/bin/sh".to_owned()))
+                .into_iter()
+                .chain(["-c".to_owned(), given.text("command")]);
             Task::InPreview(command.collect(), Duration::from_secs(given.0["timeout"].as_u64().unwrap_or(120)))
         },
     },
@@ -324,6 +336,7 @@ mod tests {
     fn every_tool_makes_commands_that_parse() {
         for tool in &TOOLS {
             let value = |(name, kind, _): &Parameter| match kind {
+                _ if *name == "volume" => json!("files:/data"),
                 _ if *name == "since" => json!("5m"),
                 Kind::Optional | Kind::Required => json!("--help"),
                 Kind::Number(max) => json!(max),

@@ -62,23 +62,25 @@ struct ImageFlags {
 }
 
 pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
-    let Some(branch) = &args.preview else { return deploy_target(context, args) };
-    let is_compose = matches!(&args.image, Target::Path(path) if target::is_compose_file(path) && !path.is_dir());
-    if is_compose || args.image_flags.flags.options.dry_run {
-        return Err(crate::support::failure::invalid("--preview takes neither a Compose file nor --dry-run").into());
+    if args.preview.is_some() {
+        let is_compose = matches!(&args.image, Target::Path(path) if target::is_compose_file(path) && !path.is_dir());
+        if is_compose || args.image_flags.flags.options.dry_run {
+            return Err(crate::support::failure::invalid("--preview takes neither a Compose file nor --dry-run").into());
+        }
     }
-    if let Target::Path(path) = &args.image {
-        source::check_path(path)?;
-    }
-    deploy_target(&context.with_app(super::previews::open(context, branch)?.name.as_str()), args)
-}
-
-fn deploy_target(context: &Context, args: &Deploy) -> Result<()> {
+    // The settings leave out the variables of a named app's resources, and a preview has those of its parent.
+    let parent = args.preview.as_ref().map(|_| context.app_name()).transpose()?.map(|name| context.with_app(&name));
+    let context = parent.as_ref().unwrap_or(context);
+    // A preview is created only after the arguments have been read.
+    let in_app = |deploy: &dyn Fn(&Context) -> Result<()>| match &args.preview {
+        Some(branch) => deploy(&context.with_app(super::previews::open(context, branch)?.name.as_str())),
+        None => deploy(context),
+    };
     match &args.image {
         Target::Image(image) => {
             args.source_flags.reject("a directory or an archive")?;
             let (settings, variables) = args.settings.read(context)?;
-            deploy_image(context, image, None, args, &settings, &variables)
+            in_app(&|context| deploy_image(context, image, None, args, &settings, &variables))
         }
         Target::Git(url) => {
             args.image_flags.reject("an image")?;
@@ -95,7 +97,7 @@ fn deploy_target(context: &Context, args: &Deploy) -> Result<()> {
                 update_buildpacks: given.iter().any(|flag| flag == "--update-buildpacks"),
                 ..Default::default()
             };
-            super::builds::start(context, &new)
+            in_app(&|context| super::builds::start(context, &new))
         }
         Target::Path(path) if target::is_compose_file(path) && !path.is_dir() => {
             let mut given = args.image_flags.given.iter().chain(&args.source_flags.given);
@@ -113,11 +115,16 @@ fn deploy_target(context: &Context, args: &Deploy) -> Result<()> {
             if let Some(file) = ImageFile::open(path)? {
                 args.source_flags.reject("source code")?;
                 let flags = &args.image_flags.flags;
-                let (name, artifact) = file.import(context, &flags.access, flags.options.dry_run)?;
-                return deploy_image(context, &name, Some(artifact), args, &settings, &variables);
+                return in_app(&|context| {
+                    let (name, artifact) = file.import(context, &flags.access, flags.options.dry_run)?;
+                    deploy_image(context, &name, Some(artifact), args, &settings, &variables)
+                });
             }
             args.image_flags.reject("an image")?;
-            source::deploy(context, path, &args.source_flags.flags, args.from.as_deref(), (&settings, &variables))
+            source::check(path, &args.source_flags.flags)?;
+            in_app(&|context| {
+                source::deploy(context, path, &args.source_flags.flags, args.from.as_deref(), (&settings, &variables))
+            })
         }
     }
 }
@@ -164,6 +171,9 @@ fn deploy_image(
     let options = args.options.with(&args.care);
     let is_configured = !settings.is_empty() || !variables.is_empty() || from.is_some();
     if is_configured && !options.dry_run {
+        if app.release.is_none() {
+            crate::support::plan::check(context, &controller, &app, options.how(), edit)?;
+        }
         // A failed first deployment leaves no current release, so its settings are saved in one without the image.
         release::change(context, &controller, &app, &DeployOptions::step(), SETTINGS, |new| {
             if new.artifacts.is_empty() {

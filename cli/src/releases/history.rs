@@ -63,9 +63,18 @@ pub(crate) fn show(context: &Context, wanted: Option<&str>) -> Result<()> {
 pub(crate) fn delete(context: &Context, wanted: &[String]) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    for wanted in wanted {
-        let release = find(&controller, &app, wanted)?;
-        controller.call(&endpoints::RELEASE_DELETE, &[app.id.as_str(), release.id.as_str()], &())?;
+    let mut releases = wanted.iter().map(|wanted| find(&controller, &app, wanted)).collect::<Result<Vec<_>>>()?;
+    let mut seen = std::collections::BTreeSet::new();
+    releases.retain(|release| seen.insert(release.version));
+    for (index, release) in releases.iter().enumerate() {
+        // More would not fit into a URL.
+        let later = Vec::from_iter(releases[index + 1..].iter().take(150).map(|one| one.id.as_str())).join(",");
+        controller.call_query(
+            &endpoints::RELEASE_DELETE,
+            &[app.id.as_str(), release.id.as_str()],
+            &[("with", &later)],
+            &(),
+        )?;
         term::out(&format!("Deleted v{} of {}", release.version, app.name));
     }
     Ok(())

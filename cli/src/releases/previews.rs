@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use rpc::Client;
 use stdx::IntoTree as _;
 use types::app::App;
+use types::audience::Audience;
 use types::preview::PreviewPhase;
 use types::preview::PreviewSettings;
 use types::{Fault, units};
@@ -259,11 +260,20 @@ fn warn(context: &Context, controller: &Client, app: &App, all: &endpoints::Prev
     }
     if settings.source.is_some() && settings.scrub.is_empty() {
         term::note(&format!(
-            "warning: everybody who can deploy {} can read the forked data; --scrub cleans it first",
+            "warning: everybody who can deploy {} can read the forked data, and a login admits every role, also app-preview, to its pages; --scrub cleans it first",
             app.name
         ));
     }
-    if settings.source.is_some() && settings.password_sha256.is_none() && !settings.login {
+    if !settings.scrub.is_empty() && !all.copies.is_empty() {
+        term::note(&format!(
+            "warning: the role app-preview gets all of this, as the scrub command leaves it: {}",
+            all.copies.join(", ")
+        ));
+    }
+    let is_guarded = settings.password_sha256.is_some()
+        || settings.login
+        || (!all.visitors.is_empty() && all.visitors.values().all(Audience::is_private));
+    if settings.source.is_some() && !is_guarded {
         term::note("warning: previews with forked data are public; --password protects them, and so does --login");
     }
     if !all.previews.is_empty() {
@@ -304,9 +314,15 @@ fn show_settings(settings: &PreviewSettings, all: &endpoints::Previews) {
         (Some(_), None) => "forked from an app that you cannot see, or that was deleted".to_owned(),
     };
     let inherited = Vec::from_iter(settings.inherit.iter().map(String::as_str)).join(", ");
+    let state = |is_own: bool, has: fn(&Audience) -> bool| {
+        let parents =
+            Vec::from_iter(all.visitors.iter().filter(|(_, visitors)| has(visitors)).map(|(name, _)| name.as_str()));
+        if is_own || parents.is_empty() { on_or_off(is_own) } else { format!("on, as for {}", parents.join(", ")) }
+    };
+    let lists = all.visitors.iter().filter(|(_, one)| !one.allow.is_empty() || !one.deny.is_empty());
     let password = match &all.password {
         Some(password) => format!("{}  (with any user name; it is not shown again)", password.0),
-        None => on_or_off(settings.password_sha256.is_some()),
+        None => state(settings.password_sha256.is_some(), |visitors| visitors.password_sha256.is_some()),
     };
     let limits = format!(
         "{} previews; sleep after {}; end {} after the last push",
@@ -316,6 +332,7 @@ fn show_settings(settings: &PreviewSettings, all: &endpoints::Previews) {
     );
     let lines = [
         ("Data", data),
+        ("Copies", all.copies.join(", ")),
         ("Scrub", settings.scrub.clone()),
         ("Seed", settings.seed.clone()),
         ("Inherits", if inherited.is_empty() { "no variables".to_owned() } else { inherited }),
@@ -324,7 +341,8 @@ fn show_settings(settings: &PreviewSettings, all: &endpoints::Previews) {
         ("Limits", limits),
         ("Domain", settings.domain.clone()),
         ("Password", password),
-        ("Login", on_or_off(settings.login)),
+        ("Login", state(settings.login, |visitors| visitors.login)),
+        ("Admits", Vec::from_iter(lists.map(|(name, visitors)| format!("{visitors} ({name})"))).join(", ")),
         ("Cron", on_or_off(settings.cron)),
         ("Alerts", on_or_off(settings.alerts)),
     ];

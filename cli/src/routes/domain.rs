@@ -54,6 +54,7 @@ pub(crate) fn domain(context: &Context, args: Domain) -> Result<()> {
             let asked = DomainMigration { domain: typed(&domain)?, ..DomainMigration::default() };
             let now = controller.clone().repeating().call(&endpoints::DOMAIN_SET, &[], &asked)?;
             term::note(&format!("apps answer at NAME.{} now, and where they did before", now.domain));
+            now.notes.iter().for_each(|note| term::note(note));
             if let Some(way) = acme::way_to_https(&now.domain, acme::settings(&controller).as_ref()) {
                 term::note(&way);
             }

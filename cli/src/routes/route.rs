@@ -10,13 +10,16 @@ use os::clock::WallTime;
 use rpc::Client;
 use types::ApiError;
 use types::app::App;
+use types::audience::Admission;
 use types::route::{Certificate, Route, RouteKind};
 
 use crate::support::context::{Context, PublicAddress, named, route_url};
 use crate::support::input;
 use crate::support::term::{self, Format};
 
+pub(crate) mod audience;
 mod policy;
+mod proxies;
 mod timeouts;
 mod traffic;
 
@@ -52,6 +55,14 @@ enum Verb {
         #[arg(long, conflicts_with = "tls_cert")]
         no_certificate: bool,
     },
+    /// Show or change who may visit the app, on all of its present and future routes and previews
+    Visitors {
+        /// `login=on`, `login_exempt=PATHS`, `password=on`, `allow=RANGES` or `deny=RANGES`. Lists also take `+=`, `-=` and `@FILE`, and `default` resets a setting
+        #[arg(value_name = "KEY=VALUE")]
+        settings: Vec<String>,
+    },
+    /// Show or change the proxies that may report a visitor's address, for the whole cluster
+    Proxies(proxies::Proxies),
     /// Show request rate, failures and latency of each route, live
     Top,
     /// Print each request of a route as it completes
@@ -148,16 +159,21 @@ impl Settings {
 
 pub(crate) fn routes(context: &Context, args: Routes) -> Result<()> {
     let verb = args.verb.unwrap_or(Verb::List);
-    if let Verb::Timeouts(args) = &verb {
-        return timeouts::run(context, args);
+    match &verb {
+        Verb::Timeouts(args) => return timeouts::run(context, args),
+        Verb::Proxies(args) => return proxies::run(context, args),
+        _ => {}
     }
     let front = context.front()?;
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let (done, route) = match verb {
-        Verb::Timeouts(_) => unreachable!("it needs no app, and was handled above"),
-        Verb::List => return list(context, &front, &controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?),
-        Verb::Show { route } => return show(context, &front, &find(&controller, &app, &route)?),
+        Verb::Visitors { settings } => return audience::run(context, &controller, &app, &settings),
+        Verb::Timeouts(_) | Verb::Proxies(_) => unreachable!("it needs no app, and was handled above"),
+        Verb::List => {
+            return list(context, &front, &app, &controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?);
+        }
+        Verb::Show { route } => return show(context, &front, &app, &find(&controller, &app, &route)?),
         Verb::Top => return traffic::top(context, &controller, &app),
         Verb::Watch { route, count } => {
             return traffic::watch(context, controller.clone(), &app, &find(&controller, &app, &route)?, count);
@@ -172,7 +188,8 @@ pub(crate) fn routes(context: &Context, args: Routes) -> Result<()> {
                 settings.policy.insert(0, "https_only=on".to_owned());
             }
             let new = settings.apply(NewRoute { ocsp: settings.ocsp()?, ..new }, &mut input::Files::default())?;
-            let route = controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &new)?;
+            let route =
+                controller.call(&endpoints::ROUTE_CREATE, &[app.id.as_str()], &understood(&controller, new)?)?;
             if route.path != "/"
                 && !route.policy.https_only
                 && find(&controller, &app, &route.domain).is_ok_and(|whole| whole.policy.https_only)
@@ -194,10 +211,16 @@ pub(crate) fn routes(context: &Context, args: Routes) -> Result<()> {
             let route = find(&controller, &app, &route)?;
             let (ocsp, mut files) = (settings.ocsp()?, input::Files::default());
             let params = [app.id.as_str(), route.kind.as_str(), route.id.as_str()];
-            let query: &[_] = if route.policy.login { &[("open", "1")] } else { &[] };
+            let query = &[("open", "1"), ("lists", "1")];
+            if app.visitors.login && !route.policy.login && settings.policy == ["login=off"] && !route.policy.public {
+                let error = ApiError::invalid("login", &format!("is a setting of {}, not of this route", app.name));
+                return Err(error
+                    .hint("`public=on` makes this route an exception, and `slipway route visitors login=off` opens all")
+                    .into());
+            }
             let changed = controller.edit(&endpoints::ROUTE, &endpoints::ROUTE_UPDATE, &params, query, |now| {
                 let old = NewRoute { remove_certificate: no_certificate, ocsp: ocsp.clone(), ..NewRoute::from(&now) };
-                settings.apply(old, &mut files)
+                understood(&controller, settings.apply(old, &mut files)?)
             })?;
             ("Changed", changed)
         }
@@ -213,12 +236,16 @@ pub(crate) fn routes(context: &Context, args: Routes) -> Result<()> {
     if route.certificate.is_some() && front.https_port.is_none() {
         term::note("the routers of this cluster have no port for HTTPS: see `slipway init --https-port`");
     }
-    warn_about_login(&controller, &app, &route)?;
+    audience::of(&controller, &app)?.iter().for_each(audience::warn);
     warn_about_services(context, &controller, &app, &route);
     if context.format == Format::Json {
         return term::json(&route);
     }
     term::out(&format!("{done} {} -> {}", route_url(&front, &route), route.service));
+    let admission = Admission::of(&route, &app.visitors);
+    if admission != Admission::default() || !app.visitors.is_default() {
+        term::note(&format!("it admits: {admission}"));
+    }
     Ok(())
 }
 
@@ -246,25 +273,7 @@ fn warn_about_services(context: &Context, controller: &Client, app: &App, route:
     }
 }
 
-/// Names the routes that lead past a login, and a certificate that it lacks.
-fn warn_about_login(controller: &Client, app: &App, route: &Route) -> Result<()> {
-    let all = controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?;
-    let (closed, open): (Vec<_>, Vec<_>) =
-        all.iter().filter(|other| other.service == route.service).partition(|other| other.policy.login);
-    // A login on a path is meant to leave the rest of its domain open.
-    let is_meant = |open: &Route| closed.iter().any(|other| other.domain == open.domain && other.path != "/");
-    for other in open.into_iter().filter(|other| !closed.is_empty() && !is_meant(other)) {
-        term::note(&format!("warning: {other} leads to {} without a login", route.service));
-    }
-    let has_certificate =
-        |other: &Route| other.domain == route.domain && (other.certificate.is_some() || other.certificate_of.is_some());
-    if route.policy.login && !types::route::is_localhost(&route.domain) && !all.iter().any(has_certificate) {
-        term::note(&format!("a login needs HTTPS, and {} has no certificate of its own yet", route.domain));
-    }
-    Ok(())
-}
-
-fn list(context: &Context, front: &PublicAddress, routes: &[Route]) -> Result<()> {
+fn list(context: &Context, front: &PublicAddress, app: &App, routes: &[Route]) -> Result<()> {
     if context.format == Format::Json {
         return term::json(&routes);
     }
@@ -276,7 +285,9 @@ fn list(context: &Context, front: &PublicAddress, routes: &[Route]) -> Result<()
         // A path uses the certificate of its domain.
         let of_domain = routes.iter().filter(|other| other.kind == route.kind && other.domain == route.domain);
         let certificate = of_domain.filter_map(|other| other.certificate.as_ref()).map(|one| validity(one, now)).next();
-        let marks = [(route.policy.maintenance, " (maintenance)"), (route.policy.login, " (login)")];
+        let admission = Admission::of(route, &app.visitors);
+        let is_guarded = admission != Admission::default() || !app.visitors.is_default();
+        let marks = [(route.policy.maintenance, " (maintenance)".to_owned()), (is_guarded, format!(" ({admission})"))];
         let closed = String::from_iter(marks.into_iter().filter_map(|(is_on, mark)| is_on.then_some(mark)));
         let mut row = vec![route_url(front, route), format!("{}{closed}", route.service), route.id.to_string()];
         row.extend(has_certificates.then(|| certificate.unwrap_or_else(|| "-".to_owned())));
@@ -294,7 +305,7 @@ fn validity(certificate: &Certificate, now: WallTime) -> String {
     format!("{source}, {} {}", if has_expired { "EXPIRED" } else { "expires" }, certificate.expires_at)
 }
 
-fn show(context: &Context, front: &PublicAddress, route: &Route) -> Result<()> {
+fn show(context: &Context, front: &PublicAddress, app: &App, route: &Route) -> Result<()> {
     if context.format == Format::Json {
         return term::json(route);
     }
@@ -302,6 +313,7 @@ fn show(context: &Context, front: &PublicAddress, route: &Route) -> Result<()> {
         ("route", route_url(front, route)),
         ("id", route.id.to_string()),
         ("service", route.service.to_string()),
+        ("admits", Admission::of(route, &app.visitors).to_string()),
         ("leader", on_or_off(route.leader)),
         ("drain-backends", on_or_off(route.drain_backends)),
     ];
@@ -362,6 +374,14 @@ fn parse(text: &str) -> Result<NewRoute, ApiError> {
         path = path.trim_end_matches('/').trim_end_matches('*');
     }
     Ok(NewRoute { domain: host_name(domain)?, path: path.to_owned(), ..NewRoute::default() })
+}
+
+/// The request, if the controller knows all of its guards.
+fn understood(controller: &rpc::Client, new: NewRoute) -> Result<NewRoute> {
+    if new.policy.as_ref().is_some_and(types::route::Policy::needs_visitors_format) {
+        endpoints::require_guards(&controller.call(&endpoints::STATUS, &[], &())?.data)?;
+    }
+    Ok(new)
 }
 
 #[cfg(test)]

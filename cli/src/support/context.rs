@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -11,9 +11,10 @@ use rpc::Client;
 use store_client::StoreClient;
 use types::app::{App, Release};
 use types::route::{Route, RouteKind};
-use types::{ApiError, Fault};
+use types::{ApiError, Code, Fault};
 
 use crate::support::barrier::Controllers;
+use crate::support::consent::User;
 use crate::support::logins::{self, CONTROLLER_PATIENCE, Cluster};
 use crate::support::nearest::nearest;
 use crate::support::program::{HostSettings, LocalHost, Program};
@@ -53,6 +54,8 @@ pub struct Context {
     has_quorum: OnceLock<()>,
     /// The controllers that the command has used, also through derived contexts.
     pub(crate) controllers: Controllers,
+    /// The user, who decides on harmful requests.
+    pub(crate) user: Arc<User>,
     /// The output format.
     pub format: Format,
 }
@@ -72,6 +75,7 @@ impl Context {
             cluster,
             has_quorum: OnceLock::new(),
             controllers: Controllers::default(),
+            user: Arc::default(),
             format,
         }
     }
@@ -88,7 +92,7 @@ impl Context {
 
     fn derive(&self, app: Option<String>, cluster: Option<String>) -> Context {
         let context = Context::new(self.program, self.file.clone(), app, cluster, self.format);
-        Context { controllers: self.controllers.clone(), ..context }
+        Context { controllers: self.controllers.clone(), user: Arc::clone(&self.user), ..context }
     }
 
     /// The value of `--config`.
@@ -173,7 +177,10 @@ impl Context {
     /// A client of the selected cluster's controller. On a host it fails without a quorum, since no controller can work then.
     pub fn controller(&self) -> Result<Client> {
         if let Some(cluster) = self.elsewhere()? {
-            return Ok(self.controllers.note(&cluster.address, cluster.controller()));
+            return Ok(self
+                .controllers
+                .note(&cluster.address, cluster.controller())
+                .consenting(Arc::<User>::clone(&self.user)));
         }
         let config = self.config()?;
         if self.lacks_quorum()? {
@@ -189,7 +196,28 @@ impl Context {
         let who = format!("{who}@{}", config.host);
         let controller =
             Client::service(&config.run_dir, endpoints::SERVICE).patience(patience).header(endpoints::BY, who);
-        Ok(self.controllers.note("", controller))
+        Ok(self.controllers.note("", controller).consenting(Arc::<User>::clone(&self.user)))
+    }
+
+    /// The cause of a lost connection, if it is that the caller's access has ended. The controller can only close a stream.
+    pub(crate) fn explain_loss(&self, error: anyhow::Error) -> anyhow::Error {
+        let was_never_connected =
+            error.chain().any(|cause| matches!(cause.downcast_ref(), Some(rpc::CallError::Connect { .. })));
+        if failure::of(&error).exit != failure::Exit::Unavailable || was_never_connected {
+            return error;
+        }
+        let Ok(Some(cluster)) = self.elsewhere() else { return error };
+        let controller = cluster.controller().patience(Duration::ZERO).timeout(Some(Duration::from_secs(3)));
+        let again = match self.app_name() {
+            Ok(name) => controller.call(&endpoints::APP, &[&name], &()).map(drop),
+            Err(_) => controller.call(&endpoints::WHOAMI, &[], &()).map(drop),
+        };
+        match again.map_err(ApiError::from) {
+            Err(cause) if matches!(cause.code, Code::Unauthorized | Code::Forbidden | Code::NotFound) => {
+                anyhow::Error::from(cause).context("the connection was closed, and your access has ended")
+            }
+            _ => error,
+        }
     }
 
     /// The value of `--cluster`.

@@ -3,6 +3,8 @@
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, Result, bail};
 use types::text::{self, LineError};
@@ -85,6 +87,14 @@ pub(crate) fn offer(question: &str) -> Result<bool> {
     Ok(io::stdin().read_line(&mut typed)? > 0 && matches!(typed.trim().to_ascii_lowercase().as_str(), "" | "y" | "yes"))
 }
 
+/// Put a question whose default is no.
+pub(crate) fn agrees(question: &str) -> Result<bool> {
+    term::note(&format!("{question} [y/N]"));
+    let mut typed = String::new();
+    io::stdin().read_line(&mut typed)?;
+    Ok(matches!(typed.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+}
+
 /// The flag of a command that discards something, and that scripts have always run without a confirmation.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct Consent {
@@ -112,22 +122,45 @@ impl Consent {
     }
 }
 
-/// Set when a command is repeated after a confirmation in the browser. Its user has already typed the name.
-static IS_CONFIRMED: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+/// The questions that the user has answered. A command that is repeated after a confirmation in the browser asks only others.
+static ANSWERED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-pub(crate) fn skip_confirmations() {
-    IS_CONFIRMED.get_or_init(|| ());
+/// Set once the user has typed the name of something that the command destroys.
+static HAS_CONFIRMED: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn has_confirmed() -> bool {
+    HAS_CONFIRMED.load(Ordering::Relaxed)
 }
 
-fn expect(doing: &str, name: &str, mut terminal: impl io::BufRead) -> Result<()> {
-    if IS_CONFIRMED.get().is_some() {
-        return Ok(());
+fn expect(doing: &str, name: &str, terminal: impl io::BufRead) -> Result<()> {
+    let mut answered = ANSWERED.lock().unwrap_or_else(PoisonError::into_inner);
+    if !answered.iter().any(|known| known == doing) {
+        read_answer(&format!("You are {doing}. "), name, terminal)?;
+        answered.push(doing.to_owned());
     }
-    term::note(&format!("You are {doing}. Type {name} to continue:"));
+    HAS_CONFIRMED.store(true, Ordering::Relaxed);
+    Ok(())
+}
+
+/// Require a yes to those of these actions that have had none.
+pub(crate) fn accept(actions: &[&str]) -> Result<(), ApiError> {
+    let mut answered = ANSWERED.lock().unwrap_or_else(PoisonError::into_inner);
+    let new =
+        Vec::from_iter(actions.iter().map(|action| term::field(action)).filter(|action| !answered.contains(action)));
+    if !new.is_empty() {
+        read_answer(&format!("This will:\n  {}\n", new.join("\n  ")), "yes", io::stdin().lock())?;
+        answered.extend(new);
+    }
+    Ok(())
+}
+
+fn read_answer(question: &str, word: &str, mut terminal: impl io::BufRead) -> Result<(), ApiError> {
+    term::note(&format!("{question}Type {word} to continue:"));
     let mut typed = String::new();
-    terminal.read_line(&mut typed)?;
-    if typed.trim() != name {
-        bail!(Fault::Validation.error("nothing was done").hint(format!("to continue, run it again and type {name}")));
+    if terminal.read_line(&mut typed).is_err() || typed.trim() != word {
+        return Err(Fault::Validation
+            .error("nothing was done")
+            .hint(format!("to continue, run it again and type {word}")));
     }
     Ok(())
 }

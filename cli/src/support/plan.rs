@@ -103,6 +103,23 @@ fn steps(plan: &Plan, from: &str) {
     term::table(&["", from, &format!("v{}", plan.changes.to)], &rows);
 }
 
+/// Refuse a release that the controller would refuse, before an earlier step of the same command changes anything.
+pub(crate) fn check(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    how: endpoints::HowToDeploy,
+    edit: impl Fn(&mut endpoints::NewRelease) -> Result<(), types::ApiError>,
+) -> Result<()> {
+    let mut new = endpoints::NewRelease {
+        how,
+        ..appspec::next_release::copy(app, context.coming(controller, app)?.as_ref(), "")
+    };
+    edit(&mut new)?;
+    controller.call(&endpoints::PLAN, &[app.id.as_str()], &NewPlan { release: Some(new), ..NewPlan::default() })?;
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

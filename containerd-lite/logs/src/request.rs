@@ -33,6 +33,7 @@ pub struct LogQuery {
     has_requests: bool,
     /// Whether to omit the output of build jobs.
     hides_builds: bool,
+    hides_scrub: bool,
     lines: Option<usize>,
     streams: Streams,
     search: LogSearch,
@@ -62,6 +63,7 @@ impl LogQuery {
             process_type: text("process_type").map(str::to_owned),
             has_requests: is_set(query("requests")),
             hides_builds: is_set(query("hide_builds")),
+            hides_scrub: is_set(query("hide_scrub")),
             // The clients of a plain read may hold all of its lines.
             lines: lines.or(search.is_empty().then_some(LOG_LINES_MAX)),
             streams: streams
@@ -87,7 +89,8 @@ impl LogQuery {
         let is_of_app = |app: &AppId| log.app == *app || log.app_name.as_deref() == Some(app.as_str());
         let is_chosen = self.app.as_ref().is_none_or(is_of_app)
             && self.process_type.as_ref().is_none_or(|kind| log.process_type == *kind);
-        let is_hidden = self.hides_builds && log.process_type == "build";
+        let is_hidden =
+            (self.hides_builds && log.process_type == "build") || (self.hides_scrub && log.process_type == "scrub");
         let streams = if is_hidden { Streams { stdout: false, stderr: false, ..self.streams } } else { self.streams };
         let origin = Origin { streams, ..Origin::of(host, log) };
         if is_chosen { Some(origin) } else { origin.for_requests(self.app.as_ref().filter(|_| self.has_requests)?) }

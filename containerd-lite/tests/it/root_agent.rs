@@ -424,7 +424,7 @@ fn root_routers_are_waited_for_at_both_ends_of_a_service() {
     let bench = Bench::start("agent-barrier");
     let observe = |seen, drained| {
         OBSERVERS
-            .put(&bench.store.client, &["router"], &Observer { seen, drained, missing_port: None }, None)
+            .put(&bench.store.client, &["router"], &Observer { seen, drained, ..Observer::default() }, None)
             .expect("observe")
     };
     let instance =

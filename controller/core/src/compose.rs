@@ -21,6 +21,7 @@ mod datastores;
 mod declared;
 mod drift;
 mod export;
+mod guards;
 mod items;
 mod managed;
 mod names;

@@ -32,6 +32,7 @@ pub mod build_variables;
 pub mod compose;
 pub mod datastore;
 pub mod deployment;
+pub mod exposure;
 pub mod host_loss;
 pub mod limits;
 pub mod names;

@@ -1,9 +1,11 @@
-//! Decides the next step of an operation that adds, rotates or removes a resource.
+//! Decides the next step of an operation that adds, attaches, rotates, detaches or removes a resource.
 //!
 //! ```text
 //! add     Provisioning -> Starting -> Deploying -> Complete
 //!              '------------'-----------'-> Deleting -> Failed       (undo)
 //! rotate  Deploying -> Revoking -> Complete                          (or Failed: both credentials stay valid)
+//! attach  Deploying -> Complete                                      (or Failed: it is attached, without its variables)
+//! detach  Deploying -> Complete                                      (or Failed: it stays attached)
 //! remove  Deploying -> Deleting -> Complete                          (or Failed: the resource stays)
 //! ```
 //! [`next`] depends only on the stored phase and on observations, so any controller can resume an operation at any time.
@@ -105,6 +107,8 @@ pub enum Step {
     SaveCredentials,
     /// Store: detach the resource from all apps, mark it for deletion or move it to the trash, and enter `Deleting`.
     MarkForDeletion,
+    /// Store: take the resource from the app, and finish.
+    Detach,
     /// Store: record the failure, detach the resource, mark it for deletion unless another app has it, and enter `Deleting`.
     Undo(Cause),
     /// Store: record the failure and enter `Failed`.
@@ -122,14 +126,17 @@ pub enum Step {
 pub fn first_phase(action: ResourceAction) -> OperationPhase {
     match action {
         ResourceAction::Add => OperationPhase::Provisioning,
-        ResourceAction::Rotate | ResourceAction::Remove => OperationPhase::Deploying,
+        ResourceAction::Rotate | ResourceAction::Remove | ResourceAction::Attach | ResourceAction::Detach => {
+            OperationPhase::Deploying
+        }
     }
 }
 
 /// Whether an operation may start while another one runs on the same resource. A removal may cancel a slow `add`.
 #[must_use]
 pub fn may_overlap(running: ResourceAction, new: ResourceAction) -> bool {
-    (running, new) == (ResourceAction::Add, ResourceAction::Remove)
+    use ResourceAction::{Add, Attach, Detach, Remove};
+    matches!((running, new), (Add, Remove | Attach | Detach) | (Attach | Detach, Attach | Detach))
 }
 
 /// The next step.
@@ -142,11 +149,13 @@ pub fn next(action: ResourceAction, phase: OperationPhase, observed: &Observed) 
         OperationPhase::Deleting if observed.resource == Presence::Marked => Step::Delete,
         OperationPhase::Deleting => Step::Finish,
         _ if observed.resource != Presence::Present => match action {
-            ResourceAction::Remove => Step::Finish,
-            ResourceAction::Add | ResourceAction::Rotate => Step::Fail(Cause::ResourceDeleted),
+            ResourceAction::Remove | ResourceAction::Detach => Step::Finish,
+            ResourceAction::Add | ResourceAction::Attach | ResourceAction::Rotate => Step::Fail(Cause::ResourceDeleted),
         },
         // Detaching a resource is a request to preserve it.
-        _ if action == ResourceAction::Add && observed.targets.is_empty() => Step::Fail(Cause::Detached),
+        _ if matches!(action, ResourceAction::Add | ResourceAction::Attach) && observed.targets.is_empty() => {
+            Step::Fail(Cause::Detached)
+        }
         OperationPhase::Starting => match observed.readiness {
             Readiness::Ready => Step::BeginDeploying,
             Readiness::Broken => Step::Undo(Cause::Broken),
@@ -165,7 +174,7 @@ fn deploy(action: ResourceAction, observed: &Observed) -> Step {
     for (index, target) in observed.targets.iter().enumerate() {
         let cause = Cause::NotDeployed(index);
         return match (action, target) {
-            (ResourceAction::Add, Target { is_updated: true, .. }) => continue,
+            (ResourceAction::Add | ResourceAction::Attach, Target { is_updated: true, .. }) => continue,
             // Another deployment may bring a release that still needs the resource or its old credentials.
             (_, Target { is_busy: true, .. }) => Step::Wait,
             (_, Target { is_updated: true, .. }) => continue,
@@ -175,7 +184,8 @@ fn deploy(action: ResourceAction, observed: &Observed) -> Step {
         };
     }
     match action {
-        ResourceAction::Add => Step::Finish,
+        ResourceAction::Add | ResourceAction::Attach => Step::Finish,
+        ResourceAction::Detach => Step::Detach,
         ResourceAction::Rotate => Step::SaveCredentials,
         ResourceAction::Remove => Step::MarkForDeletion,
     }
@@ -219,6 +229,8 @@ pub fn recover(action: ResourceAction, step: Step, failure: Failure) -> Recovery
     match action {
         _ if may_succeed && failure.elapsed < OPERATION_RETRY_MAX => Recovery::Retry,
         ResourceAction::Add => Recovery::Undo,
-        ResourceAction::Rotate | ResourceAction::Remove => Recovery::Fail,
+        ResourceAction::Rotate | ResourceAction::Remove | ResourceAction::Attach | ResourceAction::Detach => {
+            Recovery::Fail
+        }
     }
 }

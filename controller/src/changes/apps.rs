@@ -87,6 +87,7 @@ pub(crate) fn hide(controller: &Controller, change: Change, app: &App) -> Result
             .delete(&ACTIVE_DEPLOYMENTS.key(&[id]))
             .delete(&WATCHED_DEPLOYMENTS.key(&[id]))
             .delete(&cell::LINKS.key(&[id]))
+            .delete(&api::router::VISITORS.key(&[id]))
             .delete(&api::objects::APP_NETWORKS.key(&[id]))
             .delete_prefix(&FORMATIONS.key(&[id, ""]))
             .delete_prefix(&cell::FORMATIONS.key(&[id, ""]))

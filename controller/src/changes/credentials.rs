@@ -92,8 +92,15 @@ pub(crate) fn remove_expired(controller: &Controller, now: WallTime) -> Result<(
     Ok(())
 }
 
-/// Remove the traces in apps that were purged. They are in no index by app, so this reads all of them.
+/// Remove the traces of one-off jobs that have ended, and those in apps that were purged. They are in no index by app, so this reads all of them.
 pub(crate) fn remove_stale_traces(store: &StoreClient) -> Result<(), ApiError> {
+    let mut ended = Vec::new();
+    for (job, id) in TRACES.select(store, |row| (row.value.kind == "job").then_some((row.value.object, row.id)))? {
+        if api::cell::ONEOFFS.get(store, &[&job])?.is_none() {
+            ended.push(format!("{}{id}", TRACES.prefix()));
+        }
+    }
+    garbage::delete_keys(store, &ended)?;
     let by_app = TRACES.select(store, |row| Some((row.value.app?, row.id)))?;
     let mut stale = BTreeSet::new();
     for app in by_app.iter().map(|(app, _)| app).into_set() {

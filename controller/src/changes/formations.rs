@@ -233,15 +233,21 @@ pub(crate) fn check_bytes(
     let formation = template::formation(app, release, &artifacts, counts);
     check_volume_count(controller, app, &formation)?;
     let (mut before, mut after) = (0, bytes_of(&formation));
+    let jobs_of = |spec: &FormationSpec| spec.processes.values().map(|want| want.count as usize).sum::<usize>();
+    let mut jobs = jobs_of(&formation);
     let siblings = previews::siblings(&controller.store, app)?;
     for one in siblings.iter().chain([app]) {
         for row in cell::FORMATIONS.rows(controller.store.scan(&cell::FORMATIONS.key(&[one.id.as_str(), ""]))) {
             let spec = row?.value;
             let bytes = bytes_of(&spec);
             before += bytes;
-            after += if spec.release == release.id || Some(&spec.release) == replaced { 0 } else { bytes };
+            if spec.release != release.id && Some(&spec.release) != replaced {
+                after += bytes;
+                jobs += if one.id == app.id { jobs_of(&spec) } else { 0 };
+            }
         }
     }
+    previews::check_jobs(&controller.store, app, jobs, "jobs")?;
     if specs_fit(before, after) {
         return Ok(());
     }

@@ -77,10 +77,11 @@ fn update_apps(controller: &Controller) -> Result<bool, ApiError> {
     Ok(has_apps)
 }
 
-/// The row of an app that still has a route with a login.
+/// The row of an app that still has a login.
 fn app_row(store: &StoreClient, id: &AppId) -> Result<Option<LoginRow>, ApiError> {
     let Some(app) = find_app_by_id(store, id)?.map(|row| row.value) else { return Ok(None) };
-    Ok(routes::of_app(store, &app)?.iter().any(|route| route.policy.login).then(|| LoginRow::App((&app).into())))
+    let has_login = app.visitors.login || routes::of_app(store, &app)?.iter().any(|route| route.policy.login);
+    Ok(has_login.then(|| LoginRow::App((&app).into())))
 }
 
 fn write(change: Change, id: &str, row: Option<&LoginRow>) -> Change {

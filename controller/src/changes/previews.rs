@@ -81,13 +81,16 @@ fn open_as(
     let is_same = |preview: &Preview| {
         preview.pull_request == new.pull_request && (new.pull_request.is_some() || preview.branch == new.branch)
     };
+    let mut is_replacement = replaced.is_some();
     for (app, preview) in previews::of_app(&controller.store, parent)?.iter().filter(|(_, one)| is_same(one)) {
         check_access(by, &owner, preview)?;
         if preview.phase == PreviewPhase::Failed
             || preview.is_untrusted != new.is_untrusted
             || has_failed_copy(controller, app)?
         {
+            check_replacement(controller, preview)?;
             end(controller, by, app, "it is replaced")?;
+            is_replacement = true;
         }
     }
     let (app, _) = controller.writer.commit(by, || {
@@ -103,7 +106,7 @@ fn open_as(
             let app = previews::with(app, Preview { pushed_ms: now_ms, ..preview });
             return Ok((previews::put(Change::new(), &app), app));
         }
-        if all.len() >= settings.max as usize {
+        if all.len() >= settings.max as usize && !is_replacement {
             let error =
                 Fault::OverLimit.error(format!("app {} has {} previews, which is its limit", parent.name, all.len()));
             return Err(error
@@ -112,6 +115,13 @@ fn open_as(
         create(controller, &parent, (new, is_restricted), now_ms)
     })?;
     Ok(app)
+}
+
+/// Refuse to end a preview whose successor could not be created.
+fn check_replacement(controller: &Controller, preview: &Preview) -> Result<(), ApiError> {
+    let parent = controller.app(preview.parent.as_str())?.value;
+    check_hosts(controller)?;
+    route::zone(controller, &parent, settings(&parent)?).map(drop)
 }
 
 /// Whether a datastore of the preview has failed before it had any data.
@@ -150,7 +160,12 @@ fn create(
         model: None,
     };
     let id = AppId::parse(&os::entropy::uuid()).expect("a UUID is an id");
-    let mut app = App { deploy_timeout: parent.deploy_timeout, tags: parent.tags.clone(), ..apps::blank(id, name) };
+    let mut app = App {
+        deploy_timeout: parent.deploy_timeout,
+        tags: parent.tags.clone(),
+        visitors: parent.visitors.clone(),
+        ..apps::blank(id, name)
+    };
     let mut change = Change::new();
     match types::compose::home_of(parent) {
         // The preview of a project is a project of its own, whose services have the routes.
@@ -160,6 +175,7 @@ fn create(
     let repository = repository(controller, parent, &preview)?;
     let app = previews::with(app, preview);
     let change = services::claim(&controller.store, apps::add_to(change, &app), &app, service_name(&app, "web"))?;
+    let change = change.authored("preview", String::new(), Some(&app.id));
     log::info!(app:% = app.name, parent:% = parent.name; "preview created");
     Ok((change.with(|txn| REPOSITORIES.put_in(txn, &[app.id.as_str()], &repository)), app))
 }
@@ -195,6 +211,7 @@ fn repository(controller: &Controller, parent: &App, preview: &Preview) -> Resul
 /// Replace a preview with a new one that has its commits, and so can build them again.
 pub(crate) fn reset(controller: &Controller, by: By<'_>, app: &App, preview: &Preview) -> Result<App, ApiError> {
     let old = REPOSITORIES.get(&controller.store, &[app.id.as_str()])?.map(|row| row.value).unwrap_or_default();
+    check_replacement(controller, preview)?;
     end(controller, by, app, "it is reset")?;
     let Preview { branch, pull_request, is_untrusted, .. } = preview.clone();
     let new =

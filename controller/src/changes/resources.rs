@@ -12,7 +12,6 @@ use types::provider::{Provider, Resource};
 
 use crate::changes::previews;
 use crate::records::lookup::find_app_by_id;
-use crate::records::protection;
 use crate::records::state::Controller;
 use crate::records::{audit, permissions, resources, secrets};
 
@@ -67,15 +66,6 @@ pub(crate) fn check_all(controller: &Controller, by: &Principal, resource: &Reso
         }
     }
     Ok(())
-}
-
-/// Require the role for removing a resource, and a confirmation if one of its apps is protected.
-pub(crate) fn check_removal(controller: &Controller, call: &Call, resource: &Resource) -> Result<(), ApiError> {
-    check_all(controller, call.by(), resource)?;
-    let verb = if call.flag("purge") { "purge" } else { "remove" };
-    let provider = resources::find_provider(controller, resource.provider.as_str())?.name;
-    let action = format!("{verb} the {provider} resource {:.8}", resource.id.as_str());
-    protection::check_users(controller, call.by(), &resource.apps, &action)
 }
 
 /// The resource that the path names. The caller needs the role in one of its apps, or in all of them if it is `app-admin`.

@@ -155,6 +155,7 @@ fn install(store: &StoreClient, wanted: &SystemApp) -> Result<(Change, Formation
     // Only a new cluster has no controller yet.
     if known.is_none() && app.name.as_str() == api::controller::SERVICE {
         change = routes::ports::set_rule(change, &api::controller::HostPortRule { restricted: true });
+        change = crate::records::protection::set_strictness(change, &api::controller::Strictness { strict: true });
     }
     let change =
         releases::add(store, change, &release)?.with(|txn| ARTIFACTS.put_in(txn, &[artifact.id.as_str()], &artifact));

@@ -9,10 +9,12 @@ mod bearer;
 mod delegation;
 mod devices;
 mod holdings;
+pub(crate) mod invitations;
 pub(crate) mod keys;
 pub(crate) mod oidc;
 mod passkeys;
 pub(crate) mod protection;
+mod running_work;
 pub(crate) mod sessions;
 pub(crate) mod tokens;
 pub(crate) mod users;
@@ -93,7 +95,7 @@ pub(crate) fn outside(controller: &Controller, needs: Needs, call: &Call) -> Res
 
 /// The token with this secret, valid or not.
 fn known(controller: &Controller, secret: &str) -> Result<TokenRecord, ApiError> {
-    let unknown = || Fault::TokenUnknown.error("the token is unknown");
+    let unknown = || Fault::TokenUnknown.error("the token is unknown: it is mistyped, or it or its user was removed");
     let (id, secret) = secret.strip_prefix(MARK).and_then(|rest| rest.split_once('_')).ok_or_else(unknown)?;
     let id = KeyId::parse(id).map_err(|_| unknown())?;
     let row = TOKENS.get(&controller.store, &[id.as_str()])?;
@@ -117,14 +119,10 @@ pub(crate) fn admit(controller: &Controller, by: Principal, needs: Needs, call: 
             let grant = permissions::narrowed(&controller.store, &by.grant, role)?;
             if grant.role >= role { Ok(grant) } else { Err(permissions::too_little(&by, role, "this")) }
         }
-        Needs::Cluster => {
-            permissions::has_role(&by, Role::ClusterAdmin)?;
-            protection::check_path(controller, &by, call, None).map(|()| by.grant.clone())
-        }
+        Needs::Cluster => permissions::has_role(&by, Role::ClusterAdmin).map(|()| by.grant.clone()),
         Needs::App(role) => {
             let app = controller.app(call.param(0))?.value;
             permissions::check(&by, role, &app, call.param(0))?;
-            protection::check_path(controller, &by, call, Some(&app))?;
             Ok(permissions::narrowed_at(&by.grant, role, &app))
         }
     };

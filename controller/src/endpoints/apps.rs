@@ -70,6 +70,8 @@ pub(crate) fn create_with(
     extend: impl Fn(Change, &App) -> Result<Change, ApiError>,
 ) -> Result<App, ApiError> {
     let given = check_new(call, new)?;
+    let visitors = new.visitors.clone().unwrap_or_default();
+    crate::records::audience::check(controller, &visitors)?;
     let id = AppId::parse(&os::entropy::uuid()).expect("a UUID is an id");
     let mut rng = Rng::new(os::entropy::seed());
     let (app, _) = controller.writer.commit(call, || {
@@ -87,6 +89,7 @@ pub(crate) fn create_with(
             rollout: new.rollout.clone().unwrap_or_default().over(&usual.rollout),
             keep: new.keep.unwrap_or_default().over(&usual.keep),
             service_prefix,
+            visitors: visitors.clone(),
             ..usual
         };
         let app = App { protected: protection::is_protected(&controller.store, &app)?, ..app };
@@ -151,13 +154,10 @@ pub(crate) fn check_meta(meta: Option<&Map>, app: Option<&App>) -> Result<(), Ap
 }
 
 /// The metadata of Compose gives an app the secrets and the ports of a project, so changing it needs the role that creates one.
-fn check_compose_meta(controller: &Controller, call: &Call, meta: &Map, app: &App) -> Result<(), ApiError> {
+fn check_compose_meta(call: &Call, meta: &Map, app: &App) -> Result<(), ApiError> {
     let by = call.by();
     let is_changed = |key: &&String| key.starts_with(META_PREFIX) && meta.get(*key) != app.meta.get(*key);
     let is_allowed = by.grant.includes(&Grant::new(Role::AppAdmin, []));
-    if is_allowed && meta.get(types::compose::META_PROJECT) != app.meta.get(types::compose::META_PROJECT) {
-        protection::check_app(controller, by, app, "change the project, and with it the admins, of")?;
-    }
     let Some(key) = meta.keys().chain(app.meta.keys()).find(is_changed).filter(|_| !is_allowed) else { return Ok(()) };
     let text = format!("changing meta.{key} needs the role app-admin for all apps, which {} does not have", by.name);
     Err(Fault::RoleTooSmall.error(text).hint("send those keys back unchanged; `slipway compose up` maintains them"))
@@ -171,15 +171,18 @@ pub(crate) fn change_app(
 ) -> Result<App, ApiError> {
     let (app, _) = controller.writer.commit(call, || {
         let mut app = controller.app(call.param(0))?.value;
-        let project = app.meta.get(types::compose::META_PROJECT).cloned();
+        let old = app.clone();
         edit(&mut app)?;
         // Its own mark protects it in the trash, when the rest of its environment is gone.
-        if app.meta.get(types::compose::META_PROJECT) != project.as_ref() {
+        if app.meta.get(types::compose::META_PROJECT) != old.meta.get(types::compose::META_PROJECT) {
             app.protected = protection::is_protected(&controller.store, &app)?;
         }
         app.updated_at = Some(now_text());
-        let change =
-            Change::new().with(|txn| apps::put(txn, &app)).tell(Some(&app.id), "app", app.id.as_str(), json(&app));
+        let mut change = Change::new().compared(&old, &app);
+        if app.previews != old.previews {
+            change = change.authored("previews", String::new(), Some(&app.id));
+        }
+        let change = change.with(|txn| apps::put(txn, &app)).tell(Some(&app.id), "app", app.id.as_str(), json(&app));
         Ok((change, app))
     })?;
     Ok(app)
@@ -200,25 +203,30 @@ pub(crate) fn update(controller: &Controller, call: &Call, new: &NewApp) -> Resu
         validate::rollout(&app.rollout, app.strategy)?;
         app.keep = new.keep.unwrap_or_default().over(&app.keep);
         if let Some(meta) = &new.meta {
-            check_compose_meta(controller, call, meta, app)?;
+            check_compose_meta(call, meta, app)?;
             app.meta.clone_from(meta);
         }
         Ok(())
     })
 }
 
+pub(crate) fn meta_after(app: &App, new: &MetaUpdate) -> Map {
+    let mut meta = if new.change.is_some() { app.meta.clone() } else { new.meta.clone() };
+    for (name, value) in new.change.iter().flatten() {
+        match value {
+            Some(value) => drop(meta.insert(name.clone(), value.clone())),
+            None => drop(meta.remove(name)),
+        }
+    }
+    meta
+}
+
 pub(crate) fn set_meta(controller: &Controller, call: &Call, new: &MetaUpdate) -> Result<App, ApiError> {
     change_app(controller, call, |app| {
-        let mut meta = if new.change.is_some() { app.meta.clone() } else { new.meta.clone() };
-        for (name, value) in new.change.iter().flatten() {
-            match value {
-                Some(value) => drop(meta.insert(name.clone(), value.clone())),
-                None => drop(meta.remove(name)),
-            }
-        }
+        let meta = meta_after(app, new);
         validate::meta("meta", &meta)?;
         check_meta(Some(&meta), Some(app))?;
-        check_compose_meta(controller, call, &meta, app)?;
+        check_compose_meta(call, &meta, app)?;
         app.meta = meta;
         Ok(())
     })

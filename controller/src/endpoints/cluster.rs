@@ -10,6 +10,7 @@ pub(crate) mod hosts;
 pub(crate) mod keyring;
 pub(crate) mod log_retention;
 pub(crate) mod network;
+pub(crate) mod proxies;
 pub(crate) mod restore;
 pub(crate) mod retention;
 pub(crate) mod route_timeouts;

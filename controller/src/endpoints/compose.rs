@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::controller::{ComposeDown, ComposeRun, ComposeUp, ComposeWork};
 use api::objects::COMPOSE_RUNS;
-use controller_core::compose::{self, Cluster, Next, Step};
+use controller_core::compose::{self, Cluster, Next};
 use rpc_server::serve::{Call, LineWriter};
 use stdx::IntoTree as _;
 use store_client::table::Row;
@@ -15,6 +15,7 @@ use types::access::Role;
 use types::compose::{
     ComposeAction, ComposeEvent, ComposeExport, ComposePlan, ComposeProject, ComposeService, ComposeStatus,
 };
+use types::harm::{Harm, HarmKind};
 use types::route::RouteKind;
 use types::{ApiError, Code, Fault};
 
@@ -23,9 +24,9 @@ use super::follow;
 use crate::changes::deployments::queue;
 use crate::limits::COMMIT_TRIES_MAX;
 use crate::operations::compose::{self as operation, observe, status};
+use crate::records::harms::{self, Finding};
 use crate::records::ids::new_id;
 use crate::records::lookup::deployment_under_way;
-use crate::records::protection;
 use crate::records::state::Controller;
 use crate::records::{audit, inputs, permissions, routes};
 
@@ -39,6 +40,9 @@ const PLAIN_WAIT_MAX: Duration = Duration::from_secs(45);
 
 /// The wait for a job's exit beyond its grace period. It covers the draining of its requests.
 const EXIT_MARGIN_MS: u64 = 60_000;
+
+/// The time for which the accepted harms of a run also hold for the request that continues it.
+const PAUSE_MS_MAX: u64 = 3_600_000;
 
 /// `GET /compose/:project`
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<ComposeStatus>, ApiError> {
@@ -123,7 +127,7 @@ fn repeated(controller: &Controller, call: &Call) -> Result<Option<String>, ApiE
     if run.id != id && run.earlier.iter().all(|(known, _)| known != id) {
         return Ok(None);
     }
-    if run.author != inputs::author(call) {
+    if run.author != inputs::author(&call.with_harms(run.author.origin.harms.clone())) {
         check::role(call, &observe::cluster(controller, call.param(0), None)?, Role::AppDeploy)?;
     }
     Ok(Some(id.to_owned()))
@@ -132,8 +136,8 @@ fn repeated(controller: &Controller, call: &Call) -> Result<Option<String>, ApiE
 /// Returns the id of the run to follow, unless there is nothing to do.
 fn begin_up(controller: &Controller, call: &Call, project: &ComposeProject) -> Result<Option<String>, ApiError> {
     let id = new_id(call.query("id").unwrap_or_default())?;
-    let Request { project, plan, author, .. } = &Request::read(controller, call, project)?;
-    let call = &confirmed(controller, author, plan)?;
+    let Request { project, plan, author, findings, .. } = &Request::read(controller, call, project)?;
+    let call = &decided(controller, call, author, findings.clone())?;
     let input = match COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.filter(|row| row.value.ended_ms.is_none())
     {
         None if matches!(plan.next(&[].into()), Next::Done) => return Ok(None),
@@ -152,29 +156,30 @@ fn begin_up(controller: &Controller, call: &Call, project: &ComposeProject) -> R
     Ok(Some(id))
 }
 
-/// The call with which a run takes its steps. If they destroy data of a protected app, one confirmation covers all of them.
-fn confirmed(controller: &Controller, call: &Call, plan: &compose::Plan) -> Result<Call, ApiError> {
-    let (mut apps, mut actions) = (Vec::new(), Vec::new());
-    for service in &plan.services {
-        let words = |(_, step): &(_, Step)| match step {
-            Step::Remove => Some("delete".to_owned()),
-            Step::Adopt(_) => Some("adopt".to_owned()),
-            Step::Deprovision(id) | Step::Detach(id) => Some(format!("remove the resource {:.8} from", id.as_str())),
-            Step::Unset(compose::Item::Standby(..)) => Some("remove a standby from".to_owned()),
-            _ => None,
-        };
-        for action in service.steps.iter().filter_map(words) {
-            apps.push(controller.app(service.change.app.as_str())?.value);
-            actions.push(format!("{action} {}", service.change.app));
-        }
+/// The call with which a run takes its steps, once the harms of its plan are accepted.
+fn decided(controller: &Controller, call: &Call, author: &Call, mut findings: Vec<Finding>) -> Result<Call, ApiError> {
+    let all = Vec::from_iter(findings.iter().map(|finding| finding.harm.clone()));
+    // A run pauses while its client builds, which can take longer than a confirmation lasts.
+    if let Some(run) = COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.map(|row| row.value)
+        && matches!(&run.work, ComposeWork::Up(up) if !up.images.is_empty() || up.files.is_some())
+        && run.ended_ms.is_some_and(|end| os::clock::wall().unix_millis() < end + PAUSE_MS_MAX)
+        && run.author.origin.credential == call.by().origin.credential
+    {
+        findings.retain(|finding| !run.author.origin.harms.contains(&finding.harm));
     }
-    if protection::protected(&controller.store, &apps)?.is_empty() {
-        return Ok(call.clone());
+    let new = harms::decide(controller, call, &findings)?;
+    for (finding, harm) in findings.iter().zip(new).filter(|(_, harm)| harm.kind == HarmKind::Exposes) {
+        let action = format!("began to apply a file that will {}", harm.action);
+        let call = call.with_harms(vec![Harm { remark: String::new(), ..harm }]);
+        audit::note_as(controller, &call, finding.app(), format!("project {}", call.param(0)), Some(action));
     }
-    protection::check(controller, call.by(), &apps, &actions.join(", "))?;
-    let mut author = inputs::author(call);
-    author.origin.is_person = true;
-    inputs::call(&author, &[call.param(0)])
+    // A leader of an earlier version knows a confirmed run only by this mark.
+    if !all.is_empty() && crate::records::cluster::hosts::need_visitors(controller, "harms").is_err() {
+        let mut author = inputs::author(author);
+        author.origin.is_person = true;
+        return Ok(inputs::call(&author, &[call.param(0)])?.with_harms(all));
+    }
+    Ok(author.with_harms(all))
 }
 
 /// The record that follows `old`. A request with the input of the latest run joins that; any other replaces it.
@@ -246,12 +251,12 @@ pub(crate) fn down(controller: &Controller, call: &Call) -> Result<ComposePlan, 
     let id = match repeated(controller, call)? {
         Some(id) => id,
         None => {
-            let down = plan_down(controller, call)?;
+            let (down, findings) = plan_down(controller, call)?;
             if call.flag("dry_run") {
                 return Ok(down.plan);
             }
             let id = new_id(call.query("id").unwrap_or_default())?;
-            begin(controller, call, &id, &ComposeWork::Down(down))?;
+            begin(controller, &decided(controller, call, call, findings)?, &id, &ComposeWork::Down(down))?;
             id
         }
     };
@@ -270,7 +275,7 @@ pub(crate) fn down(controller: &Controller, call: &Call) -> Result<ComposePlan, 
     }
 }
 
-fn plan_down(controller: &Controller, call: &Call) -> Result<ComposeDown, ApiError> {
+fn plan_down(controller: &Controller, call: &Call) -> Result<(ComposeDown, Vec<Finding>), ApiError> {
     let mut cluster = observe::cluster(controller, call.param(0), None)?;
     cluster.members.retain(|service, _| call.flag("volumes") || service != types::compose::HOME);
     if cluster.members.values().all(|member| !call.by().grant.allows(Role::AppRead, &member.app)) {
@@ -288,11 +293,9 @@ fn plan_down(controller: &Controller, call: &Call) -> Result<ComposeDown, ApiErr
             return Err(deployment_under_way(app, deployment).hint(hint));
         }
     }
-    if !call.flag("dry_run") {
-        confirmed(controller, call, &plan)?;
-    }
+    let findings = super::harms::project::of_plan(controller, call, &cluster, &plan)?;
     let with_app = |service: &str| (service.to_owned(), cluster.members[service].app.id.clone());
-    Ok(ComposeDown {
+    let down = ComposeDown {
         removes: call.flag("volumes"),
         groups: compose::stop_order(&cluster)
             .into_iter()
@@ -300,7 +303,8 @@ fn plan_down(controller: &Controller, call: &Call) -> Result<ComposeDown, ApiErr
             .collect(),
         exit_ms: longest_grace_ms(&cluster) + EXIT_MARGIN_MS,
         plan: describe(controller, call, plan)?,
-    })
+    };
+    Ok((down, findings))
 }
 
 fn longest_grace_ms(cluster: &Cluster) -> u64 {

@@ -120,6 +120,11 @@ pub(crate) fn request(controller: &Controller, call: &Call, new: &NewJob, stdio:
     if !is_build || app.preview.as_ref().is_some_and(|preview| preview.phase != PreviewPhase::Ready) {
         need_awake(controller, &app)?;
     }
+    if !is_build && app.preview.is_some() {
+        let others = ONEOFFS
+            .select(&controller.store, |row| (row.value.spec.app == app.id && row.id != new.id).then_some(()))?;
+        previews::check_jobs(&controller.store, &app, others.len() + 1, "one-off jobs at once")?;
+    }
     validate::args("args", &new.args)?;
     validate::env("env", &new.env)?;
     validate::meta("meta", &new.meta)?;
@@ -288,7 +293,7 @@ pub(crate) fn ask(controller: &Controller, call: &Call, request: &OneOff) -> Res
     // Polls and the steps of builds would fill the audit log. A build has entries of its own, which name the person.
     if ![FORGE_TYPE, "build"].contains(&request.spec.process_type.as_str()) || call.by().name != "root" {
         log::info!(app:% = request.spec.app_name, job:% = request.id; "one-off job requested");
-        audit::note(controller, call, Some(&request.spec.app), format!("job {uuid}"));
+        audit::note_command(controller, call, &request.spec.app, uuid, &request.spec.args);
     }
     Ok(convert::from_oneoff(request))
 }

@@ -13,6 +13,7 @@ use rpc_server::serve::Call;
 use store_client::table::Row;
 use types::access::Role;
 use types::app::{App, Map, Release};
+use types::audience::{Admission, Audience};
 use types::compose::{META_EXTERNAL, META_PROJECT, META_SERVICE, home_of};
 use types::preview::{Preview, PreviewPhase, PreviewSettings};
 use types::route::RouteKind;
@@ -26,7 +27,7 @@ use crate::records::ids::digest;
 use crate::records::logins;
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
-use crate::records::{connections, permissions, previews, routes};
+use crate::records::{apps, connections, permissions, previews, routes};
 
 /// The hexadecimal digits of a generated password. Its digest is unsalted and readable, so it has 96 bits.
 const PASSWORD_DIGITS: usize = 24;
@@ -103,10 +104,18 @@ fn list(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
             preview,
         })
     };
+    let source = source.filter(|app| call.by().grant.allows(Role::AppRead, app));
+    let settings = parent.previews.as_deref().cloned().unwrap_or_default();
     Ok(Previews {
+        copies: source
+            .as_ref()
+            .map(|source| crate::operations::preview::copies(controller, &parent, source, &settings))
+            .transpose()?
+            .unwrap_or_default(),
+        visitors: admitted(controller, &parent, &settings)?,
         previews: previews::of_app(store, &parent.id)?.into_iter().map(summarize).collect::<Result<_, ApiError>>()?,
         settings: parent.previews.map(|settings| *settings),
-        source_name: source.filter(|app| call.by().grant.allows(Role::AppRead, app)).map(|app| app.name),
+        source_name: source.map(|app| app.name),
         password: None,
     })
 }
@@ -114,57 +123,7 @@ fn list(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
 pub(crate) fn set(controller: &Controller, call: &Call, change: &PreviewSettingsChange) -> Result<Previews, ApiError> {
     let password = change.password.filter(|is_on| *is_on).map(|_| os::entropy::secret()[..PASSWORD_DIGITS].to_owned());
     let parent = change_app(controller, call, |parent| {
-        check_ordinary(parent, "have previews")?;
-        changes::check_hosts(controller)?;
-        if change.login == Some(true) {
-            logins::check_hosts(&controller.store)?;
-        }
-        let old = parent.previews.as_deref().cloned().unwrap_or_default();
-        let change = change.clone();
-        let domain = change.domain.map(|domain| if domain.is_empty() { Ok(domain) } else { validate::domain(&domain) });
-        let mut new = PreviewSettings {
-            inherit: change.inherit.unwrap_or(old.inherit),
-            references: change
-                .references
-                .as_ref()
-                .map_or(Ok(old.references), |apps| references(controller, call, parent, apps))?,
-            service: change.service.unwrap_or_else(|| old.service.clone()),
-            source: old.source.clone(),
-            scrub: change.scrub.unwrap_or_else(|| old.scrub.clone()),
-            seed: change.seed.unwrap_or(old.seed),
-            max: change.max.unwrap_or(old.max),
-            idle_s: change.idle_s.unwrap_or(old.idle_s),
-            lifetime_s: change.lifetime_s.unwrap_or(old.lifetime_s),
-            domain: domain.transpose()?.unwrap_or(old.domain),
-            password_sha256: change.password.map_or(old.password_sha256, |_| password.as_deref().map(digest)),
-            login: change.login.unwrap_or(old.login),
-            cron: change.cron.unwrap_or(old.cron),
-            alerts: change.alerts.unwrap_or(old.alerts),
-        };
-        let named = change.source.clone().or_else(|| {
-            old.source.filter(|_| (&new.scrub, &new.service) != (&old.scrub, &old.service)).map(String::from)
-        });
-        match named.as_deref() {
-            None => {}
-            Some("") => new.source = None,
-            Some(name) => {
-                // Everybody who can deploy the parent gets this app's data, as the scrub command leaves it.
-                let source = controller.app(name)?.value;
-                permissions::check(call.by(), Role::AppAdmin, &source, name)?;
-                permissions::check_services(controller, call.by(), Role::AppAdmin, &source)?;
-                check_ordinary(&source, "be forked for previews")?;
-                new.source = Some(source.id);
-            }
-        }
-        if home_of(parent).is_some() && new.service.is_empty() && !(new.scrub.is_empty() && new.seed.is_empty()) {
-            let error = ApiError::invalid(
-                "service",
-                "is required: the scrub and seed commands of a project run in one of its services",
-            );
-            return Err(error.hint("name it with --service"));
-        }
-        core::check(&new)?;
-        route::zone(controller, parent, &new)?;
+        let new = draft(controller, call, parent, change, password.as_deref().unwrap_or_default())?;
         parent.previews = Some(Box::new(new));
         Ok(())
     })?;
@@ -173,6 +132,95 @@ pub(crate) fn set(controller: &Controller, call: &Call, change: &PreviewSettings
     }
     announce(controller, &parent)?;
     Ok(Previews { password: password.map(Confidential), ..list(controller, call)? })
+}
+
+/// The settings after a change, if the caller may make it. `password` is used if the change asks for one.
+pub(crate) fn draft(
+    controller: &Controller,
+    call: &Call,
+    parent: &App,
+    change: &PreviewSettingsChange,
+    password: &str,
+) -> Result<PreviewSettings, ApiError> {
+    check_ordinary(parent, "have previews")?;
+    changes::check_hosts(controller)?;
+    if change.login == Some(true) {
+        logins::check_hosts(&controller.store)?;
+    }
+    let old = parent.previews.as_deref().cloned().unwrap_or_default();
+    let change = change.clone();
+    let domain = change.domain.map(|domain| if domain.is_empty() { Ok(domain) } else { validate::domain(&domain) });
+    let mut new = PreviewSettings {
+        inherit: change.inherit.unwrap_or(old.inherit),
+        references: change
+            .references
+            .as_ref()
+            .map_or(Ok(old.references), |apps| references(controller, call, parent, apps))?,
+        service: change.service.unwrap_or_else(|| old.service.clone()),
+        source: old.source.clone(),
+        scrub: change.scrub.unwrap_or_else(|| old.scrub.clone()),
+        seed: change.seed.unwrap_or(old.seed),
+        max: change.max.unwrap_or(old.max),
+        idle_s: change.idle_s.unwrap_or(old.idle_s),
+        lifetime_s: change.lifetime_s.unwrap_or(old.lifetime_s),
+        domain: domain.transpose()?.unwrap_or(old.domain),
+        password_sha256: change.password.map_or(old.password_sha256, |is_on| is_on.then(|| digest(password))),
+        login: change.login.unwrap_or(old.login),
+        cron: change.cron.unwrap_or(old.cron),
+        alerts: change.alerts.unwrap_or(old.alerts),
+    };
+    let named = change
+        .source
+        .clone()
+        .or_else(|| old.source.filter(|_| (&new.scrub, &new.service) != (&old.scrub, &old.service)).map(String::from));
+    match named.as_deref() {
+        None => {}
+        Some("") => new.source = None,
+        Some(name) => {
+            // Everybody who can deploy the parent gets this app's data, as the scrub command leaves it.
+            let source = controller.app(name)?.value;
+            permissions::check(call.by(), Role::AppAdmin, &source, name)?;
+            permissions::check_services(controller, call.by(), Role::AppAdmin, &source)?;
+            check_ordinary(&source, "be forked for previews")?;
+            new.source = Some(source.id);
+        }
+    }
+    if home_of(parent).is_some() && new.service.is_empty() && !(new.scrub.is_empty() && new.seed.is_empty()) {
+        let error = ApiError::invalid(
+            "service",
+            "is required: the scrub and seed commands of a project run in one of its services",
+        );
+        return Err(error.hint("name it with --service"));
+    }
+    core::check(&new)?;
+    route::zone(controller, parent, &new)?;
+    Ok(new)
+}
+
+/// The visitors that a new preview admits, by the name of each app that it copies and that has a route.
+pub(crate) fn admitted(
+    controller: &Controller,
+    parent: &App,
+    settings: &PreviewSettings,
+) -> Result<BTreeMap<String, Audience>, ApiError> {
+    let mut models = Vec::new();
+    if let Some(project) = home_of(parent) {
+        for app in apps::of_project(&controller.store, project)? {
+            if !routes::of_app(&controller.store, &app)?.is_empty() {
+                models.push(app);
+            }
+        }
+    }
+    if models.is_empty() {
+        models.push(parent.clone());
+    }
+    let mut all = BTreeMap::new();
+    for app in models {
+        let mut planned = routes::new_route(&app, "planned".parse().expect("a word is a name"), "");
+        route::add_guards(&mut planned.policy, route::access(controller, &app, settings)?);
+        all.insert(app.name.to_string(), Admission::of(&planned, &app.visitors).visitors);
+    }
+    Ok(all)
 }
 
 /// The apps that variables refer to. The caller must be able to see them.
@@ -208,8 +256,7 @@ fn follow(controller: &Controller, parent: &App, app: &App) -> Result<Change, Ap
     if (&settings.password_sha256, settings.login) != (&preview.settings.password_sha256, preview.settings.login) {
         for route in routes::of_app(&controller.store, &app)?.into_iter().filter(|route| route.kind == RouteKind::Http)
         {
-            let model = preview.model.as_ref().map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
-            let model = model.as_ref().map_or(&parent, |row| &row.value);
+            let model = &route::model(controller, &preview)?;
             change = routes::put(change, &app, &route::with_access(controller, route, model, &settings)?);
         }
     }
@@ -259,7 +306,7 @@ fn announce(controller: &Controller, parent: &App) -> Result<(), ApiError> {
 }
 
 /// The preview that the path names.
-fn find(controller: &Controller, call: &Call) -> Result<(App, Preview), ApiError> {
+pub(crate) fn find(controller: &Controller, call: &Call) -> Result<(App, Preview), ApiError> {
     let name = call.param(1);
     let parent = controller.app(call.param(0))?.value;
     let mut all = previews::of_app(&controller.store, &parent.id)?.into_iter();

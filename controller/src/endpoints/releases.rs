@@ -27,7 +27,6 @@ use crate::records::change::{Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::jobs::tasks;
 use crate::records::lookup::{deployment_under_way, find_app_by_id};
-use crate::records::protection;
 use crate::records::routes::ports;
 use crate::records::state::Controller;
 use crate::records::{flynn, permissions, releases, secrets};
@@ -104,11 +103,6 @@ fn draft_from(
     check_services(&app, &release)?;
     ports::check_release(controller, &release)?;
     ports::check_role(&controller.store, call.by(), &app, &release, before.as_ref())?;
-    if app.is_system() {
-        protection::check_cluster(controller, call.by(), &format!("create a release of the system app {}", app.name))?;
-    } else if app.datastore().is_some() {
-        protection::check_app(controller, call.by(), &app, "create a release of the datastore")?;
-    }
     check_size(controller, &app, &release)?;
     if let Some(first) = queue.first().filter(|_| new.deploy && new.how.when_busy == WhenBusy::Refuse) {
         return Err(deployment_under_way(&app, first));
@@ -135,6 +129,11 @@ fn files(new: &NewRelease, before: Option<&Release>) -> Map {
 
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRelease) -> Result<Release, ApiError> {
     create_from(controller, call, new, Origin::Client)
+}
+
+/// Whether a request repeats one whose release exists.
+pub(crate) fn is_repeated(controller: &Controller, new: &NewRelease) -> Result<bool, ApiError> {
+    Ok(!new.id.is_empty() && RELEASES.get(&controller.store, &[&new_id(&new.id)?])?.is_some())
 }
 
 /// Create the release of an imported app.
@@ -322,21 +321,27 @@ pub(crate) fn choose(controller: &Controller, call: &Call, choice: &ReleaseChoic
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
     let (release, _) = controller.writer.commit(call, || {
         let app = controller.app(call.param(0))?.value;
-        let release = controller.release_of(&app, call.param(1))?.value;
-        let in_use = |why: &str| Err(ApiError::new(Code::Conflict, format!("release v{} is {why}", release.version)));
-        if app.release.as_ref() == Some(&release.id) {
-            return in_use("current");
-        }
-        if let Some(first) = queue::of(controller, &app)?.first() {
-            return Err(deployment_under_way(&app, first));
-        }
-        let formation = controller.formation(&app, &release)?;
-        if formation.is_some_and(|row| row.value.processes.values().any(|count| *count > 0)) {
-            return in_use("scaled: scale it to zero first");
-        }
+        let release = unused(controller, &app, call.param(1))?;
         Ok((changes::releases::remove(Change::new(), &app, &release), release))
     })?;
     garbage::remove_bases(controller, &release.app_id)?;
     garbage::artifacts::mark(controller, &release.artifacts)?;
     Ok(Deleted { id: release.id.to_string(), releases: 1, ..Deleted::default() })
+}
+
+/// A release that can be deleted.
+pub(crate) fn unused(controller: &Controller, app: &types::app::App, id: &str) -> Result<Release, ApiError> {
+    let release = controller.release_of(app, id)?.value;
+    let in_use = |why: &str| Err(ApiError::new(Code::Conflict, format!("release v{} is {why}", release.version)));
+    if app.release.as_ref() == Some(&release.id) {
+        return in_use("current");
+    }
+    if let Some(first) = queue::of(controller, app)?.first() {
+        return Err(deployment_under_way(app, first));
+    }
+    let formation = controller.formation(app, &release)?;
+    if formation.is_some_and(|row| row.value.processes.values().any(|count| *count > 0)) {
+        return in_use("scaled: scale it to zero first");
+    }
+    Ok(release)
 }

@@ -22,7 +22,6 @@ use crate::changes::resources::provider::{self, Rotation};
 use crate::changes::resources::revealed;
 use crate::records::change::{Caller, Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
-use crate::records::protection;
 use crate::records::resources::{self, ROWS_PER_TXN};
 use crate::records::state::Controller;
 use crate::records::{permissions, secrets, trash};
@@ -161,9 +160,6 @@ pub(crate) fn set(controller: &Controller, call: &Call, known: &KnownResource) -
     if known.external_id.len() > EXTERNAL_ID_BYTES_MAX {
         return Err(ApiError::invalid("external_id", &format!("is longer than {EXTERNAL_ID_BYTES_MAX} bytes")));
     }
-    // A second record for the resource of a protected app could be purged in its place.
-    let action = format!("record {} of the provider {} as a resource", known.external_id, provider.name);
-    protection::check_cluster(controller, call.by(), &action)?;
     write(controller, call, &provider, &id, known)
 }
 
@@ -217,7 +213,6 @@ pub(crate) fn rotate(controller: &Controller, call: &Call) -> Result<Resource, A
 }
 
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
-    changes::resources::check_removal(controller, call, &changes::resources::find(controller, call)?.1.value)?;
     if call.flag("purge") {
         return purge(controller, call);
     }
@@ -238,47 +233,42 @@ fn purge(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
     revealed(controller, call, row.value)
 }
 
-pub(crate) fn attach(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
-    let (resource, _) = controller.writer.commit(call, || {
-        let (provider, row) = changes::resources::find(controller, call)?;
-        let mut resource = row.value;
-        changes::resources::check_all(controller, call.by(), &resource)?;
-        let mut change = Change::new();
-        for app in apps(controller, call, &[call.param(2).to_owned()])? {
-            // It would be deleted with the preview.
-            let is_service = crate::records::previews::group_of(&app).is_some() && !resource.apps.is_empty();
-            if app.preview.is_some() && !is_service && !resource.apps.contains(&app.id) {
-                return Err(resources::datastores::not_for_previews());
-            }
-            change = resources::join(controller, change, &provider, &mut resource, &app)?;
+/// The change that gives the resource in the path to the app in the path.
+fn attaching(controller: &Controller, call: &Call) -> Result<(Change, Resource), ApiError> {
+    let (provider, row) = changes::resources::find(controller, call)?;
+    let mut resource = row.value;
+    changes::resources::check_all(controller, call.by(), &resource)?;
+    let mut change = Change::new();
+    for app in apps(controller, call, &[call.param(2).to_owned()])? {
+        // It would be deleted with the preview.
+        let is_service = crate::records::previews::group_of(&app).is_some() && !resource.apps.is_empty();
+        if app.preview.is_some() && !is_service && !resource.apps.contains(&app.id) {
+            return Err(resources::datastores::not_for_previews());
         }
-        Ok((resources::put(change, &resource, "resource"), resource))
-    })?;
-    revealed(controller, call, resource)
+        change = resources::join(controller, change, &provider, &mut resource, &app)?;
+    }
+    Ok((resources::put(change, &resource, "resource"), resource))
+}
+
+pub(crate) fn attach(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
+    revealed(controller, call, controller.writer.commit(call, || attaching(controller, call))?.0)
+}
+
+/// The resource and the app in the path, if the caller may take the one from the other.
+pub(crate) fn attachment(controller: &Controller, call: &Call) -> Result<(Resource, App), ApiError> {
+    let resource = changes::resources::find(controller, call)?.1.value;
+    let app = controller.app(call.param(2))?.value;
+    permissions::check(call.by(), Role::AppAdmin, &app, call.param(2))?;
+    if !resource.apps.contains(&app.id) {
+        return Err(ApiError::new(Code::Conflict, format!("app {} does not use resource {}", app.name, resource.id)));
+    }
+    Ok((resource, app))
 }
 
 pub(crate) fn detach(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
     let (resource, _) = controller.writer.commit(call, || {
-        let (_, row) = changes::resources::find(controller, call)?;
-        let mut resource = row.value;
-        let app = controller.app(call.param(2))?.value;
-        permissions::check(call.by(), Role::AppAdmin, &app, call.param(2))?;
-        if !resource.apps.contains(&app.id) {
-            return Err(ApiError::new(
-                Code::Conflict,
-                format!("app {} does not use resource {}", app.name, resource.id),
-            ));
-        }
-        protection::check_app(
-            controller,
-            call.by(),
-            &app,
-            &format!("detach the resource {:.8} from", resource.id.as_str()),
-        )?;
-        let change = resources::part(&controller.store, Change::new(), &mut resource, &app.id)?;
-        let change = change.with(|txn| RESOURCES.put_in(txn, &[resource.id.as_str()], &resource));
-        let told = json(&resources::without_secrets(&resource));
-        Ok((change.tell(Some(&app.id), "resource_app_deletion", resource.id.as_str(), told), resource))
+        let (mut resource, app) = attachment(controller, call)?;
+        Ok((resources::detach(&controller.store, &mut resource, &app.id)?, resource))
     })?;
     revealed(controller, call, resource)
 }

@@ -1,6 +1,7 @@
 //! Routes: one owner per domain and path, or per port.
 
 pub(crate) mod acme;
+pub(crate) mod audience;
 pub(crate) mod certificates;
 pub(crate) mod domain;
 pub(crate) mod maintenance;
@@ -17,17 +18,20 @@ use rpc_server::serve::Call;
 use types::AppId;
 use types::access::Role;
 use types::app::App;
-use types::route::{ANY_HOST, Route, RouteKind};
+use types::audience::Audience;
+use types::route::{ANY_HOST, Policy, Route, RouteKind};
 use types::{ApiError, Code, Fault, ServiceName};
 
 use crate::endpoints::etag;
 use crate::limits::{POLICY_BYTES_MAX, WEIGHTS_MAX};
 use crate::records::apps::services;
 use crate::records::change::{Change, json, now_text};
+use crate::records::cluster::hosts;
 use crate::records::index::Lookup;
 use crate::records::jobs::template::service_name;
 use crate::records::routes::{self};
 use crate::records::state::Controller;
+use crate::records::users::sign_in;
 use crate::records::{flynn, permissions};
 
 pub(crate) fn all(controller: &Controller, call: &Call) -> Result<Vec<Route>, ApiError> {
@@ -124,6 +128,9 @@ fn settle(
     if route.policy.login {
         check_login(controller, app, &route)?;
     }
+    if route.policy.needs_visitors_format() {
+        hosts::need_visitors(controller, "lists of addresses")?;
+    }
     crate::changes::previews::route::check_closed(controller, app, &route)?;
     if route.policy.weights.len() > WEIGHTS_MAX {
         return Err(ApiError::invalid("policy.weights", &format!("may name at most {WEIGHTS_MAX} services")));
@@ -154,6 +161,7 @@ pub(crate) fn establish(
             route.domain = if new.domain == ANY_HOST { new.domain.clone() } else { validate::domain(&new.domain)? };
             route.path = validate::path(&new.path)?;
             check_any_host(call, &route)?;
+            crate::changes::previews::route::check_name(controller, call, app, &route)?;
             names::check(controller, call, app, &route)?;
         }
         "tcp" => (route.kind, route.port) = (RouteKind::Tcp, ports::choose(controller, call, app, new.port)?),
@@ -162,13 +170,32 @@ pub(crate) fn establish(
     settle(controller, call, app, route, new)
 }
 
+/// The change that adds a route. Nothing is written.
+pub(crate) fn draft_new(controller: &Controller, call: &Call, new: &NewRoute) -> Result<(Change, Route), ApiError> {
+    let app = controller.app(call.param(0))?.value;
+    let mut route = routes::new_route(&app, service_of(&app, "service", &new.service)?, "");
+    route.drain_backends = new.created_at.is_none();
+    let (mut change, route) =
+        establish(controller, call, &app, route, &crate::changes::previews::route::protect(controller, &app, new)?)?;
+    if app.id.as_str() == api::dashboard::APP_ID {
+        change = sign_in::keep_host(controller, change, &route.domain)?;
+    }
+    Ok((
+        change.compared(&Policy::default(), &route.policy).authored("route", route.id.to_string(), Some(&app.id)),
+        route,
+    ))
+}
+
+fn guard_previews(controller: &Controller, call: &Call, route: &Route, before: &Audience) -> Result<(), ApiError> {
+    if Audience::of_policy(&route.policy).is_default() {
+        return Ok(());
+    }
+    crate::changes::audience::pass_on(controller, &controller.app(call.param(0))?.value, before)
+}
+
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
-    let (route, _) = controller.writer.commit(call, || {
-        let app = controller.app(call.param(0))?.value;
-        let mut route = routes::new_route(&app, service_of(&app, "service", &new.service)?, "");
-        route.drain_backends = new.created_at.is_none();
-        establish(controller, call, &app, route, &crate::changes::previews::route::protect(controller, &app, new)?)
-    })?;
+    let (route, _) = controller.writer.commit(call, || draft_new(controller, call, new))?;
+    guard_previews(controller, call, &route, &Audience::default())?;
     log::info!(route:% = route, service:% = route.service; "route added");
     Ok(route)
 }
@@ -179,7 +206,7 @@ fn duplicate(controller: &Controller, call: &Call, route: &Route) -> ApiError {
     Fault::RouteTaken.error(format!("Duplicate route: {route} is used{owner}"))
 }
 
-fn find(controller: &Controller, call: &Call) -> Result<(App, Route), ApiError> {
+pub(crate) fn find(controller: &Controller, call: &Call) -> Result<(App, Route), ApiError> {
     let app = controller.app(call.param(0))?.value;
     let missing = || ApiError::not_found("route", call.param(2));
     let row = match call.param(2).contains('/') {
@@ -195,34 +222,46 @@ pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Route, ApiErro
     certificates::show(&controller.store, find(controller, call)?.1)
 }
 
-/// An earlier client sends a policy back without the login, which it does not know.
-pub(crate) fn update_by_client(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
-    let lacks_login = new.policy.as_ref().is_some_and(|policy| !policy.login);
-    if lacks_login && !call.flag("open") && find(controller, call)?.1.policy.login {
-        etag::check(call, || one(controller, call))?;
-        let error = Fault::Validation.error("this policy would remove the route's login");
-        return Err(error.hint("use a client of the cluster's version, or send the query open=1 to remove it"));
+/// An earlier client sends a policy back without the guards that it does not know.
+pub(crate) fn check_client(controller: &Controller, call: &Call, new: &NewRoute) -> Result<(), ApiError> {
+    let Some(new) = &new.policy else { return Ok(()) };
+    let old = find(controller, call)?.1.policy;
+    let (lost, query) = if old.needs_visitors_format() && !new.needs_visitors_format() && !call.flag("lists") {
+        ("`allow`, `deny` or `public`", "lists=1")
+    } else if old.login && !new.login && !call.flag("open") {
+        ("login", "open=1")
+    } else {
+        return Ok(());
+    };
+    etag::check(call, || one(controller, call))?;
+    let error = Fault::Validation.error(format!("this policy would remove the route's {lost}"));
+    Err(error.hint(format!("use a client of the cluster's version, or send the query {query} to remove it")))
+}
+
+/// The change that updates a route. Nothing is written.
+pub(crate) fn draft_update(controller: &Controller, call: &Call, new: &NewRoute) -> Result<(Change, Route), ApiError> {
+    etag::check(call, || one(controller, call))?;
+    let (app, route) = find(controller, call)?;
+    check_any_host(call, &route)?;
+    let other = |text: &str, now: &str| !text.is_empty() && text != now;
+    let fixed = [
+        ("type", other(&new.kind, route.kind.as_str())),
+        ("domain", other(&new.domain, &route.domain)),
+        ("path", other(&new.path, &route.path)),
+        ("port", route.kind == RouteKind::Tcp && ![0, route.port].contains(&new.port)),
+    ];
+    if let Some((field, _)) = fixed.iter().find(|(_, differs)| *differs) {
+        return Err(ApiError::invalid(field, "cannot be changed: add another route"));
     }
-    update(controller, call, new)
+    let old = one(controller, call)?;
+    let (change, route) = settle(controller, call, &app, Route { updated_at: Some(now_text()), ..route }, new)?;
+    Ok((change.compared(&old, &route), route))
 }
 
 pub(crate) fn update(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
-    let (route, _) = controller.writer.commit(call, || {
-        etag::check(call, || one(controller, call))?;
-        let (app, route) = find(controller, call)?;
-        check_any_host(call, &route)?;
-        let other = |text: &str, now: &str| !text.is_empty() && text != now;
-        let fixed = [
-            ("type", other(&new.kind, route.kind.as_str())),
-            ("domain", other(&new.domain, &route.domain)),
-            ("path", other(&new.path, &route.path)),
-            ("port", route.kind == RouteKind::Tcp && ![0, route.port].contains(&new.port)),
-        ];
-        if let Some((field, _)) = fixed.iter().find(|(_, differs)| *differs) {
-            return Err(ApiError::invalid(field, "cannot be changed: add another route"));
-        }
-        settle(controller, call, &app, Route { updated_at: Some(now_text()), ..route }, new)
-    })?;
+    let before = Audience::of_policy(&find(controller, call)?.1.policy);
+    let (route, _) = controller.writer.commit(call, || draft_update(controller, call, new))?;
+    guard_previews(controller, call, &route, &before)?;
     Ok(route)
 }
 

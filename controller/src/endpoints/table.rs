@@ -11,7 +11,7 @@ use types::{ApiError, Code};
 
 use crate::endpoints::access::{audit, keys, oidc, protection, sessions, tokens, users};
 use crate::endpoints::apps::{self, garbage, links, summaries};
-use crate::endpoints::cluster::{alerts, backup, hosts, network, restore, scheduled_backups, sinks, status};
+use crate::endpoints::cluster::{alerts, backup, hosts, network, proxies, restore, scheduled_backups, sinks, status};
 use crate::endpoints::formations::{self, autoscale, expanded};
 use crate::endpoints::images::{self, artifacts, download, pull, registries, upload};
 use crate::endpoints::jobs::{self, attach, logs, placement, tasks, usage};
@@ -61,6 +61,10 @@ pub(crate) fn service(controller: Arc<Controller>, listener: Listener) -> Servic
         .on(&endpoints::TOKEN_DELETE, |c, call, ()| tokens::delete(c, call))
         .on(&endpoints::WHOAMI, |_, call, ()| Ok(tokens::whoami(call)))
         .on(&endpoints::AUDIT, |c, call, ()| audit::list(c, call))
+        .on(&endpoints::PUSH_REFUSAL, |c, call, cause| {
+            records::audit::refused_push(c, call, &cause);
+            Ok(())
+        })
         .raw(&endpoints::CA_CERT, authority)
         .on(&endpoints::OPENAPI, |_, _, ()| {
             Ok(rpc::openapi::document("Slipway controller", env!("CARGO_PKG_VERSION"), endpoints::TABLE))
@@ -85,6 +89,7 @@ fn with_sessions(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::SIGN_IN_OPTIONS, |c, _, ()| oidc::options(c))
         .on(&endpoints::SIGN_IN_OIDC_START, |c, _, body| oidc::start(c, &body))
         .on(&endpoints::SIGN_IN_OIDC, |c, call, body| oidc::finish(c, call, &body))
+        .on(&endpoints::IDENTITY_LINK, |c, call, body| oidc::link(c, call, &body))
         .raw(&endpoints::OIDC, |c, _, out| etag::respond(out, &oidc::status(c)?))
         .on(&endpoints::OIDC_SET, oidc::set)
         .on(&endpoints::OIDC_RULE_SET, |c, call, body| oidc::set_rule(c, call, &body))
@@ -120,6 +125,9 @@ fn with_network(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::APP_NETWORK_SET, |c, call, body| network::set_of_app(c, call, &body))
         .on(&endpoints::HOST_PORT_RULE, |c, _, ()| records::routes::ports::rule(&c.store))
         .on(&endpoints::HOST_PORT_RULE_SET, network::set_host_port_rule)
+        .raw(&endpoints::PROXIES, |c, _, out| etag::respond(out, &proxies::get(c)?))
+        .on(&endpoints::PROXIES_SET, |c, call, body| proxies::set(c, call, Some(&body)))
+        .on(&endpoints::PROXIES_DELETE, |c, call, ()| proxies::set(c, call, None))
         .on(&endpoints::NETWORK_PROBE, |c, _, ()| network::probe(c))
         .on(&endpoints::ENCRYPTION, |c, _, ()| network::encryption(&c.store))
         .on(&endpoints::ENCRYPTION_CHANGE, network::change_encryption)
@@ -336,8 +344,10 @@ fn with_objects(service: Service<Controller>, listener: Listener) -> Service<Con
         .on(&endpoints::ROUTES, |c, call, ()| routes::list(c, call))
         .on(&endpoints::ROUTE_CREATE, |c, call, body| routes::create(c, call, &body))
         .raw(&endpoints::ROUTE, |c, call, out| etag::respond(out, &routes::one(c, call)?))
-        .on(&endpoints::ROUTE_UPDATE, |c, call, body| routes::update_by_client(c, call, &body))
+        .on(&endpoints::ROUTE_UPDATE, |c, call, body| routes::update(c, call, &body))
         .on(&endpoints::ROUTE_DELETE, |c, call, ()| routes::delete(c, call))
+        .raw(&endpoints::VISITORS, |c, call, out| etag::respond(out, &routes::audience::get(c, call)?))
+        .on(&endpoints::VISITORS_SET, |c, call, body| routes::audience::set(c, call, &body))
         .on(&endpoints::MAINTENANCE_SET, maintenance::set)
         .on(&endpoints::ACME, |c, call, ()| acme::status(c, call))
         .on(&endpoints::ACME_SET, |c, call, body| acme::enable(c, call, &body))

@@ -5,7 +5,6 @@ use api::objects::TRASH;
 use rpc_server::serve::Call;
 use store_client::table::Row;
 use types::access::Role;
-use types::app::App;
 use types::resource_operation::ResourceOperation;
 use types::trash::{TrashEntry, TrashKind, TrashRecord, TrashState};
 use types::{ApiError, Code};
@@ -15,7 +14,6 @@ use crate::changes::trash::{delete, purge, undelete, volumes};
 use crate::records::apps::names;
 use crate::records::change::{Caller, Change};
 use crate::records::cluster::retention;
-use crate::records::protection;
 use crate::records::resources::datastores;
 use crate::records::state::Controller;
 use crate::records::{permissions, trash};
@@ -33,7 +31,7 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<TrashEntr
 }
 
 /// The entry that the path names.
-fn find(controller: &Controller, call: &Call) -> Result<Row<TrashRecord>, ApiError> {
+pub(crate) fn find(controller: &Controller, call: &Call) -> Result<Row<TrashRecord>, ApiError> {
     let id = call.param(0);
     TRASH.get(&controller.store, &[id])?.filter(|row| is_listed(call, &row.value)).ok_or_else(|| trash::missing(id))
 }
@@ -48,19 +46,9 @@ fn find_kept(controller: &Controller, call: &Call) -> Result<Row<TrashRecord>, A
     Err(ApiError::retryable(Code::Conflict, text).hint("try again in two minutes"))
 }
 
-/// Require a confirmation if one of an entry's apps was protected when it was deleted, or has been since.
-fn check_protection(controller: &Controller, call: &Call, record: &TrashRecord, verb: &str) -> Result<(), ApiError> {
-    let ids = Vec::from_iter(record.owners.iter().map(|app| app.id.clone()));
-    let live = protection::find(&controller.store, &ids)?;
-    let now = |old: &App| live.iter().find(|app| app.id == old.id).unwrap_or(old).clone();
-    let action = format!("{verb} the {} {} from the trash ({:.8})", record.kind().as_str(), record.name, record.id);
-    protection::check(controller, call.by(), &Vec::from_iter(record.owners.iter().map(now)), &action)
-}
-
 /// `DELETE /trash/:entry`
 pub(crate) fn purge(controller: &Controller, call: &Call) -> Result<TrashEntry, ApiError> {
-    let Row { id, value: record, .. } = find(controller, call)?;
-    check_protection(controller, call, &record, "purge")?;
+    let id = find(controller, call)?.id;
     delete::finish(controller, &id)?;
     let row = find_kept(controller, call)?;
     let mut resources = Vec::from_iter(row.value.resource.iter().map(|resource| resource.id.clone()));
@@ -98,6 +86,12 @@ pub(crate) fn undelete(controller: &Controller, call: &Call, new: &NewUndelete) 
     let continues =
         |error: ApiError| ApiError { retryable: false, ..error }.also("the undelete continues in the background");
     notes.extend(undelete::finish(controller, &id).map_err(continues)?);
+    if let Some(deleted) = &record.app {
+        let resources = crate::records::resources::of_app(&controller.store, &deleted.app.id)?;
+        let apps =
+            Vec::from_iter(resources.iter().filter_map(|row| row.id.parse().ok()).chain([deleted.app.id.clone()]));
+        notes.extend(crate::records::traces::of_removed_users(&controller.store, &apps)?);
+    }
     log::info!(kind = kind.as_str(), name:% = name, id:% = id; "undeleted");
     Ok(Undeleted { id, kind, name, notes, operation })
 }
@@ -118,10 +112,6 @@ fn begin(
             if let Some(target) = &target {
                 permissions::check(call.by(), Role::AppAdmin, target, app)?;
                 datastores::refuse(target, "resource")?;
-                // It could be purged from there.
-                if row.value.owners.iter().all(|owner| owner.id != target.id) {
-                    check_protection(controller, call, &row.value, &format!("give {}", target.name))?;
-                }
             }
             let request = Request { caller: &Caller::of(call), app: target.as_ref(), alias: name };
             undelete_resource::begin(controller, row, resource, &request)

@@ -149,7 +149,7 @@ fn sweep(controller: &Controller, trimmed: &mut Option<Trimmed>) -> Result<(), A
         return Ok(());
     }
     credentials::remove_expired(controller, os::clock::wall())?;
-    crate::records::protection::expire(&controller.store)?;
+    crate::records::harms::expire(&controller.store)?;
     if trimmed.is_none_or(|last| os::clock::now() >= last.all_at) {
         credentials::remove_stale_traces(&controller.store)?;
     }

@@ -3,6 +3,8 @@
 //!
 //! Each step is derived from the rows, in pages, so any leader continues where another stopped, on a store of any size.
 
+mod authors;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -23,7 +25,7 @@ use crate::records::change::{self, By, Change, Indexes};
 use crate::records::releases::bases;
 use crate::records::state::Controller;
 
-/// Interval between checks for work. Each takes four reads when there is none.
+/// Interval between checks for work. Each takes five reads when there is none.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 pub(super) fn periodic() -> Periodic {
@@ -42,7 +44,7 @@ pub(super) fn periodic() -> Periodic {
             share_all(controller)?;
             is_shared = true;
         }
-        Ok(())
+        authors::trace(controller)
     };
     Periodic {
         first: Duration::ZERO,

@@ -1,4 +1,4 @@
-//! Ends the previews that have expired or lost their parent.
+//! Ends the previews that have expired or lost their parent, and finishes an interrupted change of their visitors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,9 @@ const IDLE_INTERVAL: Duration = Duration::from_hours(1);
 pub(crate) fn run(controller: &Arc<Controller>) -> std::io::Result<()> {
     let (sender, inbox) = sync_channel(INBOX_MAX);
     let apps = APPS.watch(&controller.store, &[], &controller.shutdown);
-    let apps = apps.keeping(|row| Some(row.value).filter(|app| app.preview.is_some() || app.previews.is_some()));
+    let apps = apps.keeping(|row| {
+        Some(row.value).filter(|app| app.preview.is_some() || app.previews.is_some() || !app.visitors.is_default())
+    });
     forward("watch-previews", apps, sender, &controller.shutdown)?;
     let controller = Arc::clone(controller);
     os::thread::spawn("previews", move || supervise(&controller, &inbox)).map(drop)
@@ -53,6 +55,10 @@ fn check(controller: &Controller, apps: &BTreeMap<String, Row<App>>) -> Result<(
     let mut connected = BTreeMap::new();
     let mut outcome = Ok(());
     for (app, preview) in all {
+        let followed = crate::records::audience::followed(app).and_then(|id| apps.get(id.as_str()));
+        if followed.is_some_and(|parent| parent.value.visitors != app.visitors) {
+            outcome = outcome.and(crate::changes::audience::follow(controller, &app.id));
+        }
         if let Some(group) = &preview.group {
             if !apps.contains_key(group.as_str()) {
                 outcome = outcome.and(end_if_due(controller, &app.id));

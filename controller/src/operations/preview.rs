@@ -4,6 +4,8 @@ mod prepare;
 mod project;
 mod steps;
 
+pub(crate) use prepare::copies;
+
 use std::time::Duration;
 
 use api::objects::APPS;

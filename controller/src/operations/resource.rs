@@ -118,7 +118,7 @@ impl Operation for ResourceChange {
                 id: operation.id.clone(),
                 summary: format!("{purpose} of resource {:.8}: {progress}", operation.resource.as_str()),
                 created_by: operation.created_by.clone(),
-                can_cancel: is_unused && !row.value.preserves_data,
+                can_cancel: (is_unused && !row.value.preserves_data) || is_before_loss(operation),
                 ..Listed::default()
             };
             (row, listed)
@@ -129,13 +129,31 @@ impl Operation for ResourceChange {
     fn cancel(controller: &Controller, row: &Row<OperationRecord>, cause: ApiError) -> Result<Change, ApiError> {
         let snapshot =
             Snapshot::read(controller, &row.id, &Memory { credentials: None, progress_at: os::clock::now() })?;
-        snapshot.map_or_else(|| Ok(Change::new()), |snapshot| steps::undo(controller, &snapshot, cause))
+        match snapshot {
+            None => Ok(Change::new()),
+            Some(snapshot) if is_before_loss(&row.value.operation) => {
+                let id = &row.value.operation.resource;
+                Ok(steps::fail(
+                    &snapshot,
+                    cause.hint(format!("`slipway resource attach {id}` gives the app its variables again")),
+                ))
+            }
+            Some(snapshot) => steps::undo(controller, &snapshot, cause),
+        }
     }
+}
+
+/// Whether an operation is to take a resource from its app, and has not yet.
+fn is_before_loss(operation: &types::resource_operation::ResourceOperation) -> bool {
+    matches!(operation.action, ResourceAction::Remove | ResourceAction::Detach)
+        && operation.phase == OperationPhase::Deploying
 }
 
 fn purpose(action: ResourceAction) -> &'static str {
     match action {
         ResourceAction::Add => "addition",
+        ResourceAction::Attach => "attachment",
+        ResourceAction::Detach => "detachment",
         ResourceAction::Rotate => "rotation",
         ResourceAction::Remove => "removal",
     }

@@ -38,6 +38,7 @@ pub(crate) fn blank(id: AppId, name: AppName) -> App {
         replaced_volumes: BTreeMap::new(),
         service_prefix: None,
         protected: false,
+        visitors: types::audience::Audience::default(),
         previews: None,
         preview: None,
         created_at: now.clone(),
@@ -52,12 +53,19 @@ pub(crate) fn add(app: &App) -> Change {
 
 /// The same as a part of another change.
 pub(crate) fn add_to(change: Change, app: &App) -> Change {
+    let change = if app.visitors.is_default() { change } else { publish_visitors(change, app) };
     change.with(|txn| put(txn, app)).with(|txn| APP_NAMES.put_in(txn, &[app.name.as_str()], &app.id)).tell(
         Some(&app.id),
         "app",
         app.id.as_str(),
         json(app),
     )
+}
+
+/// Add the routers' rows to the change that writes an app with new visitors.
+pub(crate) fn publish_visitors(change: Change, app: &App) -> Change {
+    let change = change.with(|txn| api::router::VISITORS.put_in(txn, &[app.id.as_str()], &app.visitors));
+    if app.visitors.login { super::logins::put_app(change, app) } else { change }
 }
 
 pub(crate) fn put(txn: Txn, app: &App) -> Txn {

@@ -28,6 +28,18 @@ pub(crate) fn refused(controller: &Controller, by: &Principal, call: &Call, app:
     keep(controller, &Caller { principal: by.clone(), request: change::request(call) }, &remarks);
 }
 
+/// Record a push that the git receiver has refused. Equal ones of a caller count once in ten minutes.
+pub(crate) fn refused_push(controller: &Controller, call: &Call, cause: &str) {
+    let app = controller.app(call.param(0)).ok().map(|row| row.value.id);
+    let code = types::Fault::stamped(cause).map_or("", types::Fault::as_str);
+    if !is_repeated(controller, format!("{} push {app:?} {code}", call.by().name)) {
+        let remarks =
+            Remarks { apps: Vec::from_iter(app), refused: Some(os::text::printable(cause, 300)), ..Remarks::default() };
+        let request = format!("git push to {}", os::text::printable(call.param(0), 100));
+        keep(controller, &Caller { principal: call.by().clone(), request }, &remarks);
+    }
+}
+
 /// Record an action on a host, or a request for one. The action is not a store transaction, so the entry is written afterwards; a
 /// failure to write it is not reported to the caller.
 pub(crate) fn note(controller: &Controller, call: &Call, app: Option<&AppId>, changed: String) {
@@ -49,6 +61,29 @@ pub(crate) fn note_as(
         &caller,
         &Remarks { apps: app.into_iter().cloned().collect(), changed: vec![changed], action, ..Remarks::default() },
     );
+}
+
+/// A command in which the values of the app's variables appear as their names.
+pub(crate) fn masked(controller: &Controller, app: &AppId, args: &[String]) -> String {
+    let release =
+        controller.app(app.as_str()).and_then(|app| controller.release_of(&app.value, api::controller::CURRENT));
+    let release = release.and_then(|row| super::secrets::open(controller, row.value));
+    let all =
+        release.iter().flat_map(|release| release.processes.values().map(|process| &process.env).chain([&release.env]));
+    let mask = |word: &String| all.clone().fold(word.clone(), |word, env| types::secret::mask(&word, env));
+    change::wording::command(&Vec::from_iter(args.iter().map(mask)))
+}
+
+/// Record a command that runs in a job.
+pub(crate) fn note_command(controller: &Controller, call: &Call, app: &AppId, job: &str, args: &[String]) {
+    let remarks = Remarks {
+        apps: vec![app.clone()],
+        changed: vec![format!("job {job}")],
+        details: vec![masked(controller, app, args)],
+        authored: vec![("job", job.to_owned(), Some(app.clone()))],
+        ..Remarks::default()
+    };
+    keep(controller, &Caller::of(call), &remarks);
 }
 
 /// Record that a response has secrets of an app, such as `all variables`.

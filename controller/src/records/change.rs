@@ -3,6 +3,8 @@
 //! Every change takes its event numbers from one counter, so changes are totally ordered and an event stream can neither lose nor
 //! invent one. A change that loses a conflict is rebuilt from the current state.
 
+pub(crate) mod author;
+mod difference;
 pub(crate) mod entry;
 mod line;
 pub(crate) mod wording;
@@ -120,6 +122,24 @@ impl Change {
     /// Give the audit entry these words in place of the endpoint's phrase. They may have [`wording::APP`].
     pub(crate) fn described(mut self, action: String) -> Change {
         self.remarks.action = Some(os::text::printable(&action, 400));
+        self
+    }
+
+    /// Name each field that differs in the audit entry, with its old and new value unless that may be secret.
+    pub(crate) fn compared<T: serde::Serialize>(self, old: &T, new: &T) -> Change {
+        let [old, new] = [old, new].map(|value| serde_json::from_slice(json(value).as_bytes()).unwrap_or_default());
+        difference::of(&old, &new).into_iter().fold(self, Change::detailed)
+    }
+
+    /// Add a detail to the words of the audit entry.
+    pub(crate) fn detailed(mut self, detail: String) -> Change {
+        self.remarks.details.push(detail);
+        self
+    }
+
+    /// Record the caller as the author of a lasting thing, of a kind that [`super::traces`] lists.
+    pub(crate) fn authored(mut self, kind: &'static str, object: String, app: Option<&AppId>) -> Change {
+        self.remarks.authored.push((kind, object, app.cloned()));
         self
     }
 

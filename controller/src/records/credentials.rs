@@ -40,6 +40,7 @@ pub(crate) fn person(store: &StoreClient, user: &UserRecord, session: Option<&Ke
         is_person: true,
         lapses_ms: access.lapses_ms,
         revocations: access.revocations,
+        harms: Vec::new(),
     };
     Ok(Principal { origin, ..Principal::new(&format!("user {}", user.name), access.grant(store)?) })
 }

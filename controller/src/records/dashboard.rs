@@ -80,6 +80,7 @@ pub(crate) struct Address {
 pub(crate) fn addresses(controller: &Controller) -> Result<Vec<Address>, ApiError> {
     let store = &controller.store;
     let current = format!(".{}", controller.domain()?);
+    let chosen = controller.setting(api::objects::SIGN_IN_SETTING)?;
     let mut all = Vec::new();
     for mut route in routes::of_app(store, &app(store)?)? {
         if !route.owns_domain() || route.domain.starts_with('*') {
@@ -93,7 +94,15 @@ pub(crate) fn addresses(controller: &Controller) -> Result<Vec<Address>, ApiErro
             true => format!("https://{}", route.domain),
             false => route.url(controller.http_port, controller.https_port),
         };
-        let rank = (!has_certificate, lacks_certificate, !route.domain.ends_with(&current));
+        // A name on localhost gives way to any that other machines can use.
+        let is_chosen = route.domain == chosen && !is_localhost(&chosen);
+        let rank = (
+            !is_chosen,
+            !has_certificate,
+            lacks_certificate,
+            route.domain != chosen,
+            !route.domain.ends_with(&current),
+        );
         all.push((rank, Address { domain: route.domain, origin, lacks_certificate }));
     }
     all.sort_by_key(|(rank, _)| *rank);

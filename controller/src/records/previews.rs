@@ -4,11 +4,13 @@ use api::cell::LINKS;
 use api::indexes::PREVIEWS;
 use api::objects::APPS;
 use store_client::StoreClient;
+use types::access::{Grant, Guarded as _, Role};
 use types::app::App;
 use types::datastore::View;
 use types::preview::Preview;
 use types::{ApiError, AppId};
 
+use crate::limits::RESTRICTED_JOBS_MAX;
 use crate::records::apps;
 use crate::records::change::{Change, json};
 use crate::records::index;
@@ -88,4 +90,23 @@ pub(crate) fn datastores(store: &StoreClient, app: &AppId) -> Result<Vec<View>, 
     }
     let views = links.iter().filter_map(|id| api::datastore::view(store, id.as_str()).transpose());
     Ok(views.collect::<Result<Vec<_>, _>>()?.into_iter().filter(|view| view.wanted.temporary).collect())
+}
+
+/// Refuse more jobs of one kind than a preview of the role `app-preview` may have.
+pub(crate) fn check_jobs(store: &StoreClient, app: &App, count: usize, kind: &str) -> Result<(), ApiError> {
+    if count > RESTRICTED_JOBS_MAX && app.is_restricted() && super::protection::is_strict(store)? {
+        let text = format!(
+            "{} is a preview of the role app-preview, which can have {RESTRICTED_JOBS_MAX} {kind}, not {count}",
+            app.name
+        );
+        return Err(types::Fault::OverLimit
+            .error(text)
+            .hint("a preview that the role app-deploy has created has no such limit"));
+    }
+    Ok(())
+}
+
+/// Whether a grant may deploy the app that a preview is a copy of, and so may see that app's data. It holds for any other app.
+pub(crate) fn may_deploy_parent(grant: &Grant, app: &App) -> bool {
+    app.preview.as_ref().is_none_or(|preview| grant.role_for_id(&preview.parent) >= Some(Role::AppDeploy))
 }

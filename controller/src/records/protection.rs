@@ -1,24 +1,16 @@
-//! Decides which requests need a person's confirmation, and keeps those that wait for one.
-//!
-//! A refused request leaves a row. Once a person has confirmed that row in a browser, the same credential can make the same request.
-//! The rows are no changes of an object, so they are written without the writer, and these checks can run anywhere.
+//! Finds the apps that are protected. `harms` decides what a request may do to them.
 
-use api::controller::Confirmation;
-use api::dashboard::CONFIRM_PATH;
 use api::indexes::{NO_APP, PROTECTED_APPS};
-use api::objects::{APPS, CONFIRMATIONS, RESOURCES};
+use api::objects::{APPS, RESOURCES, SETTINGS, STRICT_SETTING, Setting};
 use store_client::StoreClient;
-use types::access::Principal;
 use types::app::App;
 use types::compose::META_PROJECT;
-use types::{ApiError, AppId, Fault};
+use types::{ApiError, AppId};
 
-use crate::limits::{CONFIRMATION_LASTS_MS, CONFIRMATIONS_MAX};
-use crate::records::ids::digest;
+use crate::records::apps;
+use crate::records::change::Change;
 use crate::records::index::Lookup;
 use crate::records::lookup::find_app_by_id;
-use crate::records::state::Controller;
-use crate::records::{apps, dashboard};
 
 /// An app with the others of its environment, which may share its volumes and databases.
 pub(crate) fn environment(store: &StoreClient, app: &App) -> Result<Vec<App>, ApiError> {
@@ -51,93 +43,19 @@ pub(crate) fn find(store: &StoreClient, ids: &[AppId]) -> Result<Vec<App>, ApiEr
     ids.iter().filter_map(|id| find_app_by_id(store, id).transpose()).map(|row| Ok(row?.value)).collect()
 }
 
-/// Require a confirmation if one of these apps is protected. `action` must name everything that the request destroys.
-pub(crate) fn check(controller: &Controller, by: &Principal, apps: &[App], action: &str) -> Result<(), ApiError> {
-    if by.origin.is_person {
-        return Ok(());
-    }
-    let apps = protected(&controller.store, apps)?;
-    let ids = Vec::from_iter(apps.iter().map(|app| app.id.clone()));
-    apps.first().map_or(Ok(()), |app| require(controller, by, (app, ids), action))
+/// One protected app, if there is any.
+pub(crate) fn any(store: &StoreClient) -> Result<Option<App>, ApiError> {
+    Ok(Lookup::new(store, &APPS, &PROTECTED_APPS)?.find(NO_APP, |row| Ok(row.value.protected))?.map(|row| row.value))
 }
 
-/// The same for one app. The action is followed by its name.
-pub(crate) fn check_app(controller: &Controller, by: &Principal, app: &App, action: &str) -> Result<(), ApiError> {
-    check(controller, by, std::slice::from_ref(app), &format!("{action} {}", app.name))
+/// Whether the cluster refuses what releases have allowed to tokens and to the role `app-preview`. A new one does.
+pub(crate) fn is_strict(store: &StoreClient) -> Result<bool, ApiError> {
+    Ok(SETTINGS.get(store, &[STRICT_SETTING])?.is_some())
 }
 
-/// The same for the apps of a resource.
-pub(crate) fn check_users(
-    controller: &Controller,
-    by: &Principal,
-    apps: &[AppId],
-    action: &str,
-) -> Result<(), ApiError> {
-    let apps = find(&controller.store, apps)?;
-    let names = Vec::from_iter(apps.iter().map(|app| app.name.as_str())).join(", ");
-    check(controller, by, &apps, &format!("{action}, which {names} uses"))
-}
-
-/// Require a cluster admin's confirmation if any app is protected. This is for settings that all apps rely on, and for everything
-/// by which a token could become root on a host, or a person.
-pub(crate) fn check_cluster(controller: &Controller, by: &Principal, action: &str) -> Result<(), ApiError> {
-    if by.origin.is_person {
-        return Ok(());
-    }
-    let protected =
-        Lookup::new(&controller.store, &APPS, &PROTECTED_APPS)?.find(NO_APP, |row| Ok(row.value.protected))?;
-    protected.map_or(Ok(()), |row| require(controller, by, (&row.value, Vec::new()), action))
-}
-
-/// The start of the ids of a caller's rows.
-pub(crate) fn prefix(by: &Principal) -> String {
-    digest(by.origin.credential.as_ref().map_or(&by.name, |id| id.as_str()))[..12].to_owned()
-}
-
-/// `app` is named in the error, and an admin of all `apps` can confirm.
-fn require(
-    controller: &Controller,
-    by: &Principal,
-    (app, apps): (&App, Vec<AppId>),
-    action: &str,
-) -> Result<(), ApiError> {
-    let (store, now_ms) = (&controller.store, os::clock::wall().unix_millis());
-    let id = format!("{}{:.20}", prefix(by), digest(&format!("{apps:?} {action}")));
-    let mut rows = CONFIRMATIONS.rows(store.scan(&CONFIRMATIONS.key(&[&prefix(by)]))).collect::<Result<Vec<_>, _>>()?;
-    match rows.iter().find(|row| row.id == id && now_ms < row.value.expires_ms) {
-        Some(row) if row.value.confirmed_by.is_some() => return Ok(()),
-        Some(_) => {}
-        None => {
-            rows.sort_by_key(|row| std::cmp::Reverse(row.value.expires_ms));
-            rows.iter()
-                .skip(CONFIRMATIONS_MAX - 1)
-                .try_for_each(|row| CONFIRMATIONS.delete(store, &[&row.id]).map(drop))?;
-            let confirmation = Confirmation {
-                id: id.clone(),
-                action: os::text::printable(action, 1_000),
-                apps,
-                requested_by: by.name.clone(),
-                confirmed_by: None,
-                expires_ms: now_ms + CONFIRMATION_LASTS_MS,
-            };
-            CONFIRMATIONS.put(store, &[&id], &confirmation, None)?;
-        }
-    }
-    let action = os::text::printable(action, 300);
-    let error = Fault::ConfirmationRequired
-        .error(format!("app {} is protected, so a person has to confirm this: {action}", app.name));
-    Err(error.hint(match dashboard::address(controller) {
-        Ok(address) => format!(
-            "confirm it at {}{CONFIRM_PATH}{id} and repeat the request, or run it as root on a host",
-            address.origin
-        ),
-        Err(_) => "this cluster has no dashboard, so run it as root on a host".to_owned(),
-    }))
-}
-
-/// Delete the rows that have expired.
-pub(crate) fn expire(store: &StoreClient) -> Result<(), ApiError> {
-    let now_ms = os::clock::wall().unix_millis();
-    let expired = CONFIRMATIONS.select(store, |row| (row.value.expires_ms <= now_ms).then_some(row.id))?;
-    Ok(expired.iter().try_for_each(|id| CONFIRMATIONS.delete(store, &[id]).map(drop))?)
+pub(crate) fn set_strictness(change: Change, wanted: &api::controller::Strictness) -> Change {
+    change.with(|txn| match wanted.strict {
+        true => SETTINGS.put_in(txn, &[STRICT_SETTING], &Setting { value: "yes".to_owned() }),
+        false => txn.delete(&SETTINGS.key(&[STRICT_SETTING])),
+    })
 }

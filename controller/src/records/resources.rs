@@ -255,3 +255,10 @@ fn check_count(app: &App, count: usize) -> Result<(), ApiError> {
     }
     Err(ApiError::new(Code::OverLimit, format!("app {} has {RESOURCES_MAX} resources already", app.name)))
 }
+
+/// The change that takes a resource from an app, and keeps it.
+pub(crate) fn detach(store: &StoreClient, resource: &mut Resource, app: &AppId) -> Result<Change, ApiError> {
+    let change =
+        part(store, Change::new(), resource, app)?.with(|txn| RESOURCES.put_in(txn, &[resource.id.as_str()], resource));
+    Ok(change.tell(Some(app), "resource_app_deletion", resource.id.as_str(), json(&without_secrets(resource))))
+}

@@ -101,7 +101,13 @@ pub(crate) fn twin(route: &Route, domain: String) -> Route {
 /// Write a route as a part of a change.
 pub(crate) fn put(change: Change, app: &App, route: &Route) -> Change {
     let change = change
-        .with(|txn| ROUTES.put_in(txn, &[route.id.as_str()], &Route { certificate: None, ..route.clone() }))
+        .with(|txn| {
+            ROUTES.put_in(
+                txn,
+                &[route.id.as_str()],
+                &Route { certificate: None, awaits_visitors: !app.visitors.is_default(), ..route.clone() },
+            )
+        })
         .with(|txn| ROUTE_NAMES.put_in(txn, &[&name_key(route)], &route.id));
     let change = if route.policy.login { logins::put_app(change, app) } else { change };
     announce(change, app, route)
@@ -110,7 +116,7 @@ pub(crate) fn put(change: Change, app: &App, route: &Route) -> Change {
 /// Add the event for a changed route.
 pub(crate) fn announce(change: Change, app: &App, route: &Route) -> Change {
     // Thousands of events are kept in memory, and error pages are large.
-    let mut told = route.clone();
+    let mut told = Route { awaits_visitors: false, ..route.clone() };
     told.policy.pages.clear();
     change.tell(Some(&app.id), "route", route.id.as_str(), json(&told))
 }
@@ -123,7 +129,7 @@ pub(crate) fn owner(controller: &Controller, route: &Route) -> Option<App> {
 
 /// A route as it is told of when it is gone: many of them must fit into one transaction.
 pub(crate) fn without_policy(route: &Route) -> Route {
-    Route { policy: Policy::default(), ..route.clone() }
+    Route { policy: Policy::default(), awaits_visitors: false, ..route.clone() }
 }
 
 /// Remove a route as a part of a change.

@@ -40,7 +40,11 @@ fn principal(store: &StoreClient, record: &SessionRecord) -> Result<Option<Princ
         }
         SessionParent::Host(_) => true,
         SessionParent::Passkey(id) => user.iter().flat_map(|user| &user.passkeys).any(|own| own.passkey.id == *id),
-        SessionParent::Oidc { settings, .. } => users::oidc(store)?.is_some_and(|oidc| oidc.id == *settings),
+        SessionParent::Oidc { settings, subject } => {
+            let is_linked =
+                user.as_ref().is_none_or(|user| user.identity.as_ref().is_some_and(|own| own.subject == *subject));
+            is_linked && users::oidc(store)?.is_some_and(|oidc| oidc.id == *settings)
+        }
     };
     let origin = Origin { credential: Some(session.id.clone()), is_person: true, ..Origin::default() };
     match user {

@@ -2,6 +2,7 @@
 
 pub(crate) mod rules;
 pub(crate) mod scopes;
+pub(crate) mod sign_in;
 
 use api::controller::{User, UserRole};
 use api::dashboard::{OIDC, OidcRecord};
@@ -13,6 +14,7 @@ use types::access::Grant;
 use types::{ApiError, Code, UserId};
 
 use crate::limits::{LAPSE_DAYS, USER_NAME_CHARS_MAX, USERS_MAX};
+use crate::records::change::author::name_key;
 use crate::records::change::{Change, json, now_text};
 use crate::records::ids::digest;
 use crate::records::logins;
@@ -26,10 +28,6 @@ pub(crate) fn is_name(name: &str) -> bool {
         && name.matches('@').count() <= 1
         && name.chars().count() <= USER_NAME_CHARS_MAX
         && name != api::controller::CURRENT
-}
-
-fn name_key(name: &str) -> String {
-    digest(&format!("name {}", name.to_ascii_lowercase()))
 }
 
 fn identity_key(identity: &Identity) -> String {
@@ -74,6 +72,24 @@ pub(crate) fn open_invitation<'a>(
     }
 }
 
+/// The user whose unused invitation has this code.
+pub(crate) fn invited(store: &StoreClient, code: &str) -> Result<UserRecord, ApiError> {
+    let spent = || {
+        ApiError::new(Code::Unauthorized, "the invitation was already used, or has expired")
+            .hint("sign in with your passkey, or ask an admin for another: `slipway user invite NAME`")
+    };
+    let (id, secret) = code.split_once('_').ok_or_else(spent)?;
+    let user = get(store, &id.parse().map_err(|_| spent())?)
+        .map_err(|error| if error.code == Code::Unauthorized { spent() } else { error })?;
+    open_invitation(store, &user)?.filter(|own| own.proof == digest(secret)).ok_or_else(spent)?;
+    Ok(user)
+}
+
+/// The users who have not been removed.
+pub(crate) fn active(store: &StoreClient) -> Result<Vec<UserRecord>, ApiError> {
+    Ok(USERS.select(store, |row| Some(row.value).filter(|user| user.removed_at.is_none()))?)
+}
+
 /// The record of a new user.
 pub(crate) fn blank(store: &StoreClient, name: &str, created_by: &str) -> Result<UserRecord, ApiError> {
     if USERS.count(store, &[])? >= USERS_MAX {
@@ -84,6 +100,8 @@ pub(crate) fn blank(store: &StoreClient, name: &str, created_by: &str) -> Result
         name: name.to_owned(),
         roles: Vec::new(),
         identity: None,
+        is_link_proven: false,
+        earlier_ids: Vec::new(),
         passkeys: Vec::new(),
         invitation: None,
         revocations: 0,

@@ -15,6 +15,7 @@ use crate::backups::furnished;
 use crate::grpc::{WEB, body, framed, post, status};
 use crate::people::send;
 use crate::permissions::{outside, token};
+use crate::world::cli::has;
 use crate::world::{LIMIT, World};
 
 /// The value of the variable, the resource's password, the sink's template and the repository's token in [`furnished`].
@@ -251,4 +252,39 @@ fn contractor_opens_no_way_around_the_login_of_a_preview() {
     let refused = Some(types::Fault::RoleTooSmall);
     assert_eq!(outcome(Role::AppPreview, "theirs"), [None, refused, refused]);
     assert_eq!(outcome(Role::AppDeploy, "ours"), [None; 3]);
+}
+
+#[test]
+fn contractor_takes_no_domain_and_few_jobs_in_a_strict_cluster() {
+    let world = &World::new();
+    world.blog(1);
+    send(&world.client, "PUT /apps/blog/preview-settings", &json!({})).unwrap();
+    let own = open(world, &client(world, Role::AppPreview), "try").name.to_string();
+    world.ended(&world.deploy(&own, &world.release(&own, &["web"], &[])).unwrap());
+    let contractor = world.cli_as(Role::AppPreview, &["blog"]).app(&own);
+    let commands = [
+        ("route add www.example.com", "cannot take the domain"),
+        ("scale web=9 --no-wait", "can have 8"),
+        ("autoscale set web --min 1 --max 20 --requests 100", "can have 8"),
+    ];
+    world.cli().ok("user strict on");
+    for (command, cause) in commands {
+        has(&contractor.fails(command), &[cause]);
+    }
+    world.cli().ok("user strict off");
+    for (command, _) in commands {
+        contractor.ok(command);
+    }
+}
+
+#[test]
+fn previews_on_lists_all_data_that_a_contractor_gets() {
+    let world = &World::new();
+    world.blog(1);
+    controller::install_providers(&world.store).unwrap();
+    let new = endpoints::NewResource { apps: vec!["blog".into()], ..Default::default() };
+    let redis = world.client.call(&endpoints::RESOURCE_CREATE, &["redis"], &new).unwrap().id;
+    let cli = world.cli().app("blog");
+    cli.ok("volume attach uploads web /uploads");
+    has(&cli.ok("previews on --fork --scrub true"), &["app-preview gets all of this", &redis.as_str()[..8], "uploads"]);
 }

@@ -233,7 +233,7 @@ fn pretend(run_dir: &Path, store: &StoreClient, shutdown: &Shutdown) {
             let lingers = claim.spec.env.get("BEHAVE").is_some_and(|behave| behave == "linger");
             if crate::host_serving::serves(&claim) {
                 servers.apply(claim);
-            } else if claim.stop.is_some() && lingers {
+            } else if claim.stop.is_some() && lingers && claim.spec.service.is_some() {
                 say(store, &job, JobState::Stopping);
                 register(store, &claim, NO_ADDRESS, InstanceState::Draining);
             } else if claim.stop.is_some() && ended.insert(job.clone()) {

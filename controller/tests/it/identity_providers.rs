@@ -72,14 +72,26 @@ fn set_up(world: &World, issuer: &str, trust_addresses: bool) {
     send(&world.client, "PUT /oidc", &settings).unwrap();
 }
 
-fn sign_in(world: &World, script: &Value) -> Result<Client, ApiError> {
+/// The return of a browser from the provider.
+fn returning(world: &World, script: &Value) -> OidcSignIn {
     std::fs::write(world.dir.path().join(SCRIPT), script.to_string()).unwrap();
     let [code, verifier] = ["code", "verifier"].map(|text| Confidential(text.into()));
-    let request = OidcSignIn { redirect_uri: format!("{ORIGIN}{OIDC_PATH}"), code, verifier, client: String::new() };
-    Ok(outside(
-        world.dir.path(),
-        &outside(world.dir.path(), "").call(&endpoints::SIGN_IN_OIDC, &[], &request)?.secret.0,
-    ))
+    OidcSignIn { redirect_uri: format!("{ORIGIN}{OIDC_PATH}"), code, verifier, client: String::new(), invitation: None }
+}
+
+fn sign_in(world: &World, script: &Value) -> Result<Client, ApiError> {
+    sign_in_with(world, script, None)
+}
+
+fn sign_in_with(world: &World, script: &Value, invitation: Option<&str>) -> Result<Client, ApiError> {
+    let request =
+        OidcSignIn { invitation: invitation.map(|code| Confidential(code.into())), ..returning(world, script) };
+    let session = outside(world.dir.path(), "").call(&endpoints::SIGN_IN_OIDC, &[], &request)?;
+    Ok(outside(world.dir.path(), &session.secret.0))
+}
+
+fn account(subject: &str, address: &str) -> Value {
+    json!({ "claims": { "sub": subject, "email": address, "email_verified": true } })
 }
 
 fn claims(name: &str, more: &Value) -> Value {
@@ -167,27 +179,25 @@ fn invitation_that_has_ended_gives_nothing_through_the_provider() {
     set_up(world, ISSUER, false);
     let admin = people::join(world, "admin", Role::ClusterAdmin, &[]).browser;
     let invite = |by, name: &str| people::invite(by, &format!("{name}@example.org"), Role::ClusterAdmin, &[]).unwrap();
-    let enter = |name| sign_in(world, &json!({ "claims": claims(name, &json!({ "email_verified": true })) }));
-    invite(&admin, "friend");
-    invite(&world.client, "late");
+    let enter = |name, code: &str| sign_in_with(world, &account(name, &format!("{name}@example.org")), Some(code));
+    let codes = [("friend", invite(&admin, "friend")), ("late", invite(&world.client, "late"))];
     world.client.call(&endpoints::USER_DELETE, &["admin"], &()).unwrap();
     let mut late =
         USERS.select(&world.store, |row| row.value.name.starts_with("late").then_some(row)).unwrap().remove(0);
     late.value.invitation.as_mut().unwrap().expires_ms = 1;
     USERS.put(&world.store, &[&late.id], &late.value, None).unwrap();
 
-    for name in ["friend", "late"] {
-        assert!(enter(name).unwrap_err().message.contains("has expired, or its sender was removed"));
-        invite(&world.client, name);
-        assert_eq!(enter(name).unwrap().call(&endpoints::WHOAMI, &[], &()).unwrap().grant.role, Role::ClusterAdmin);
+    for (name, code) in codes {
+        assert!(enter(name, &code).unwrap_err().message.contains("invitation"));
+        let session = enter(name, &invite(&world.client, name)).unwrap();
+        assert_eq!(session.call(&endpoints::WHOAMI, &[], &()).unwrap().grant.role, Role::ClusterAdmin);
     }
 }
 
 #[test]
-fn account_joins_an_existing_user_only_through_an_open_invitation() {
+fn account_joins_an_existing_user_only_with_the_secret_of_an_invitation() {
     let world = &world(&[]);
     set_up(world, ISSUER, false);
-    let account = |subject: &str, address: &str| json!({ "claims": { "sub": subject, "email": address, "email_verified": true } });
     let is_refused =
         |script: &Value| sign_in(world, script).is_err_and(|error| error.message.contains("is not linked"));
     let audit = || send(&world.client, "GET /audit", &Value::Null).unwrap();
@@ -202,22 +212,47 @@ fn account_joins_an_existing_user_only_through_an_open_invitation() {
     assert!(USERS.select(&world.store, |row| row.value.identity).unwrap().is_empty());
     assert!(audit().contains("is not linked") && !audit().contains("linked the account"), "{}", audit());
 
-    people::invite(&world.client, "ops@example.net", Role::ClusterAdmin, &[]).unwrap();
-    let linked = sign_in(world, &account("ops", "ops@example.net")).unwrap();
-    assert_eq!(linked.call(&endpoints::WHOAMI, &[], &()).unwrap().grant.role, Role::ClusterAdmin);
-    assert!(audit().contains(&format!("linked the account ops at {ISSUER}")), "{}", audit());
-
-    // An account that came first gets the role of a later invitation, so the admin is told.
-    let again = send(&world.client, "POST /users", &json!({ "name": "ops@example.net", "role": "cluster-admin" }));
-    assert!(again.unwrap().contains("already signs in through"));
-    people::accept(world, &people::invite(&world.client, "ops@example.net", Role::ClusterAdmin, &[]).unwrap()).unwrap();
-
-    // The same holds for the user of an earlier provider, and each invitation links one account.
-    set_up(world, GOOGLE, false);
-    assert!(is_refused(&account("stranger", "ops@example.net")));
     let code = people::invite(&world.client, "ops@example.net", Role::ClusterAdmin, &[]).unwrap();
-    sign_in(world, &account("ops", "ops@example.net")).unwrap();
+    assert!(is_refused(&account("stranger", "ops@example.net")), "an open invitation is not enough");
+    sign_in_with(world, &account("ops", "private@example.com"), Some(&code)).unwrap();
+    let linked = sign_in(world, &account("ops", "private@example.com")).unwrap();
+    assert_eq!(linked.call(&endpoints::WHOAMI, &[], &()).unwrap().grant.role, Role::ClusterAdmin);
+    assert!(audit().contains(&format!("linked the account ops (private@example.com) at {ISSUER}")), "{}", audit());
     assert!(people::accept(world, &code).is_err());
+
+    // An account that came first would get the role of a later invitation.
+    sign_in(world, &account("first", "boss@example.org")).unwrap();
+    let invite = || send(&world.client, "POST /users", &json!({ "name": "boss@example.org", "role": "cluster-admin" }));
+    assert!(invite().unwrap().contains("already signs in through"));
+    send(&world.client, "PUT /strictness", &json!({ "strict": true })).unwrap();
+    assert!(invite().unwrap_err().message.contains("only its address says that it is theirs"));
+
+    set_up(world, GOOGLE, false);
+    assert!(is_refused(&account("stranger", "ops@example.net")), "the user of an earlier provider is not open");
+}
+
+#[test]
+fn user_links_an_account_while_signed_in_and_a_link_by_address_is_reported() {
+    let world = &world(&[]);
+    set_up(world, ISSUER, false);
+    let browser = people::join(world, "ops@example.net", Role::ClusterAdmin, &[]).browser;
+    let own = account("ops", "ops@example.net");
+    let link = |by: &Client| by.call(&endpoints::IDENTITY_LINK, &[], &returning(world, &own));
+    let doubts = || world.client.call(&endpoints::ACCESS_REVIEW, &[], &()).unwrap().users;
+    assert!(link(&log_in(world, &browser)).is_err() && sign_in(world, &own).is_err());
+    link(&browser).unwrap();
+    assert!(
+        send(&world.client, "GET /audit", &Value::Null).unwrap().contains("while signed in") && doubts().is_empty()
+    );
+
+    // The record as 6c580d1d has written it.
+    let mut user = USERS.select(&world.store, Some).unwrap().remove(0);
+    user.value.is_link_proven = false;
+    USERS.put(&world.store, &[&user.id], &user.value, None).unwrap();
+    assert!(link(&sign_in(world, &own).unwrap()).is_err(), "the account does not vouch for itself");
+    assert!(doubts()[0].contains("by their address alone"));
+    link(&browser).unwrap();
+    assert!(doubts().is_empty());
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod alerts;
 mod apps;
+mod audience;
 mod backups;
 mod barrier;
 mod cli_compose;
@@ -17,12 +18,14 @@ mod compose_access;
 mod contractors;
 mod crashes;
 mod dashboard_roles;
+mod departures;
 mod deploys;
 mod events;
 mod failures;
 mod flynns;
 mod growth;
 mod grpc;
+mod harms;
 mod host;
 mod host_serving;
 mod host_storage;

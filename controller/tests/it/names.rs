@@ -155,3 +155,17 @@ fn git_receiver_follows_the_domain_with_its_policy() {
     assert_eq!(names, ["git.example.org", "git.new.test", "git.slipway.localhost"]);
     assert!(routes.iter().all(|route| route.policy.response_headers.contains_key("Cache-Control")));
 }
+
+#[test]
+fn rename_keeps_a_certificate_that_covers_the_new_url_and_warns_of_another() {
+    let world = &World::new();
+    let cli = world.cli();
+    for (app, name, is_kept) in [("shop", "*.example.org", true), ("blog", "blog.example.org", false)] {
+        world.app(app);
+        let (certificate, key) = crate::routes::certificate(name, os::clock::wall());
+        cli.write("both.pem", certificate + &key);
+        cli.ok(&format!("route update {app}.example.org -c both.pem --app {app}"));
+        assert_eq!(cli.ok(&format!("rename {app}2 --app {app}")).contains("does not cover"), !is_kept);
+        assert_eq!(cli.json(&format!("route --app {app}2"))[0]["certificate"].is_object(), is_kept);
+    }
+}

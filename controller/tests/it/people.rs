@@ -120,6 +120,7 @@ pub(crate) fn invite(admin: &Client, name: &str, role: Role, apps: &[&str]) -> R
         role: Some(role),
         apps: apps.iter().map(ToString::to_string).collect(),
         address: None,
+        reset: false,
     };
     Ok(InvitationLink::parse(&admin.call(&endpoints::USER_INVITE, &[], &new)?.url.0).unwrap().code)
 }

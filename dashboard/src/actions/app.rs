@@ -7,6 +7,7 @@ use api::controller::{
 use appspec::next_release::{self, ProcessSettings};
 use serde_json::json;
 use types::app::Port;
+use types::audience::{Admission, AudienceSettings};
 use types::job::CheckKind;
 use types::{ApiError, Code, ProcessType};
 
@@ -151,8 +152,45 @@ pub(super) fn set_login(request: &Request<'_>, form: &Form) -> Result<Outcome, A
             route.policy.login_exempt = if route.policy.login { form.list("exempt") } else { Vec::new() };
             Ok::<_, ApiError>(NewRoute::from(&route))
         })?;
-    let state = if route.policy.login { "needs a login" } else { "is open to everybody" };
+    let admission = Admission::of(&route, &request.api.call(&endpoints::APP, &params[..1], &())?.visitors);
+    let state = match admission {
+        _ if admission.visitors.login => "needs a login".to_owned(),
+        _ if admission == Admission::default() => "is open to everybody".to_owned(),
+        _ => format!("admits: {admission}"),
+    };
     Ok(Outcome::Done(format!("{} {state}", route.to_string().trim_end_matches('/'))))
+}
+
+/// Only the fields that were edited are sent, so that a page which has been open for long undoes nobody's change.
+pub(super) fn set_visitors(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let edited = |name: &str| Some(form.text(name)).filter(|text| *text != form.text(&format!("old_{name}")));
+    let ranges = |name: &str| {
+        edited(name)
+            .map(str::parse)
+            .transpose()
+            .map_err(|cause| ApiError::invalid(name, &format!("is not valid: {cause}")))
+    };
+    let password = compose::catalog::password();
+    let digest = |is_on| {
+        if is_on {
+            data_encoding::HEXLOWER.encode(&<sha2::Sha256 as sha2::Digest>::digest(&password))
+        } else {
+            String::new()
+        }
+    };
+    let change = AudienceSettings {
+        login: edited("login").map(|state| state == "on"),
+        login_exempt: edited("exempt").map(|_| form.list("exempt")),
+        password_sha256: form.switch("password").map(digest),
+        allow: ranges("allow")?,
+        deny: ranges("deny")?,
+    };
+    let now = request.api.call(&endpoints::VISITORS_SET, &[request.param(0)], &change)?.visitors;
+    if form.switch("password") == Some(true) {
+        let note = "The password, with any user name. It is not shown again.";
+        return Ok(Outcome::Show("secret", serde_json::json!({ "note": note, "secret": password })));
+    }
+    Ok(Outcome::Done(format!("The app admits: {now}")))
 }
 
 pub(super) fn remove_domain(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {

@@ -97,6 +97,7 @@ pub(super) fn convert_template(request: &Request<'_>, form: &Form) -> Result<Out
         project: form.required("name")?,
         is_managed: form.switch("managed") == Some(true),
         password: &password,
+        store_format: types::host::STORE_FORMAT,
     };
     let _turn = LOADING.lock().unwrap_or_else(PoisonError::into_inner);
     let Converted { file, has_url, notes } =

@@ -112,6 +112,12 @@ pub(super) fn restore(
         let epoch_ms = view.state.as_ref().map_or(0, |state| state.epoch);
         if !view.wanted.kind.engine().has_log || ends().all(|end| end.unix_millis() < epoch_ms) {
             progress.line("Creating a backup, so that this can be undone");
+            request.api.call_query(
+                &endpoints::DATASTORE_TOOL,
+                &database.params(),
+                &[("before_restore", &time.to_string())],
+                &Tool::Summary,
+            )?;
             run_tool(request, &database, Tool::Backup)?;
         }
     }

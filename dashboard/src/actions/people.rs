@@ -19,14 +19,28 @@ fn role(form: &Form) -> Result<Role, ApiError> {
 
 pub(super) fn invite(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
     let role = (!form.text("role").is_empty()).then(|| role(form)).transpose()?;
-    let new = NewUser { name: form.required("name")?.to_owned(), role, apps: form.list("apps"), address: None };
+    let new = NewUser {
+        name: form.required("name")?.to_owned(),
+        role,
+        apps: form.list("apps"),
+        address: None,
+        reset: form.switch("reset") == Some(true),
+    };
     let invitation = request.api.call(&endpoints::USER_INVITE, &[], &new)?;
-    let warning = invitation.warning.map(|warning| format!(" Warning: {warning}.")).unwrap_or_default();
+    let warning = invitation
+        .warning
+        .map(|warning| format!(" Warning: {}.", warning.trim_start_matches("warning: ")))
+        .unwrap_or_default();
     let note = format!(
         "Send this link to {}, for a browser or for slipway login. It works once, within a week.{warning}",
         new.name
     );
     Ok(Outcome::Show("secret", json!({ "note": note, "secret": invitation.url })))
+}
+
+pub(super) fn remove_sign_in(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    request.api.call(&endpoints::USER_SIGN_IN_DELETE, &[request.param(0), request.param(1)], &())?;
+    Ok(Outcome::Done("Removed it, and signed its browsers out".to_owned()))
 }
 
 pub(super) fn give_role(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
@@ -51,9 +65,10 @@ pub(super) fn take_role(request: &Request<'_>, form: &Form) -> Result<Outcome, A
 pub(super) fn remove_user(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
     form.confirm(request.param(0))?;
     let removed = request.api.call(&endpoints::USER_DELETE, &[request.param(0)], &())?;
-    let (name, Holdings { tokens, keys, sessions, .. }) = (removed.user.name, removed.holdings);
+    let (name, Holdings { tokens, keys, sessions, stopped, .. }) = (removed.user.name, removed.holdings);
     let message =
         format!("Removed {name}. Ended: tokens {}, keys {}, sessions {}", tokens.len(), keys.len(), sessions.len());
+    let message = if stopped.is_empty() { message } else { format!("{message}. Stopping: {}", stopped.join(", ")) };
     Ok(Outcome::Go(message, format!("/people/{}", rpc::endpoint::percent_encode(&name))))
 }
 

@@ -113,6 +113,7 @@ pub(super) fn domains(request: &Request<'_>) -> Result<Value, ApiError> {
     let is_public =
         |address: &Value| address.as_str().is_some_and(|text| !text.is_empty() && !text.starts_with("127."));
     Ok(json!({
+        "guards": request.get(&endpoints::VISITORS, &[request.param(0)], &[])?,
         "routes": Vec::from_iter(routes.iter().map(row)),
         "domain": Some(&cluster.domain).filter(|domain| !api::dashboard::is_localhost(domain)),
         "addresses": Vec::from_iter(addresses.filter(is_public).take(3)),

@@ -38,6 +38,7 @@ pub(super) fn account(request: &Request<'_>) -> Result<Value, ApiError> {
         Some(_) => other.user_id == own.user_id,
         None => other.parent_token.is_some() && [credential, &own.parent_token].contains(&&other.parent_token),
     })?;
+    data["issuer"] = json!(request.api.call(&endpoints::SIGN_IN_OPTIONS, &[], &())?.oidc_issuer);
     data["person"] = json!(optional(request.get(&endpoints::USER, &[CURRENT], &[]))?);
     Ok(data)
 }

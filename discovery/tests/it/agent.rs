@@ -134,7 +134,7 @@ fn barrier_waits_for_every_observer_that_lives() {
 
     let report = |id: &str, seen, drained| {
         OBSERVERS
-            .put(&store.client, &[id], &Observer { seen, drained, missing_port: None }, Some(host.lease.id()))
+            .put(&store.client, &[id], &Observer { seen, drained, ..Observer::default() }, Some(host.lease.id()))
             .unwrap();
     };
     report("h1-router", revision, 0);

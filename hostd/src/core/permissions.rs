@@ -26,6 +26,8 @@ const STORE: [(&str, Permissions); 3] = [
                 "discovery/shares/",
                 "discovery/services/",
                 "discovery/timeouts/",
+                "discovery/visitors/",
+                "discovery/proxies/",
                 "datastores/",
             ],
             leases: 1,

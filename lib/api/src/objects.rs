@@ -195,6 +195,15 @@ pub fn is_paused(store: &StoreClient) -> Result<bool, StoreError> {
 /// The setting that exists while a host port needs the role of a TCP route. New clusters have it.
 pub const HOST_PORTS_SETTING: &str = "host-ports-restricted";
 
+/// The setting that exists while the permissions of new clusters apply, which `slipway user strict` lists.
+pub const STRICT_SETTING: &str = "strict-permissions";
+
+/// The host name of the dashboard at which people sign in, for as long as it has a route.
+pub const SIGN_IN_SETTING: &str = "sign-in-host";
+
+/// The setting that exists once the audit log has been searched for the authors of objects that have no trace.
+pub const AUTHORS_SETTING: &str = "authors-traced";
+
 /// The retention setting: a `ClusterRetention` as JSON.
 pub const KEEP_SETTING: &str = "keep";
 

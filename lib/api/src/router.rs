@@ -20,6 +20,13 @@ pub const REQUESTS: Endpoint<(), Lines<Access>> = Endpoint::get("/routes/:id/req
 
 /// The timeouts of client connections, in the row [`TIMEOUTS_ROW`]. Daemons of all versions let routers read this prefix.
 pub const TIMEOUTS: Table<ClientTimeouts> = Table::new("discovery/timeouts/");
+/// The visitors of the apps that have ever restricted them, by the app's id. A row is written with its app's record. Its deletion
+/// opens no route, because the deletions of the app's routes may reach a router later.
+pub const VISITORS: Table<types::audience::Audience> = Table::new("discovery/visitors/");
+
+/// The cluster's trusted proxies, in the row [`TIMEOUTS_ROW`]. Without it, routers use those of their flags.
+pub const PROXIES: Table<types::route::TrustedProxies> = Table::new("discovery/proxies/");
+
 /// The only row of [`TIMEOUTS`].
 pub const TIMEOUTS_ROW: &str = "clients";
 

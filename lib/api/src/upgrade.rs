@@ -104,6 +104,8 @@ pub struct Upgrade {
     pub finished_ms: Option<u64>,
     /// Whether the earlier builds read releases that share their values, so that a rollback need not rewrite them.
     pub keeps_format: bool,
+    /// The newest format of the store that all earlier builds read; 0 if it is not known.
+    pub earlier_format: u32,
 }
 
 /// One host's part of an upgrade.

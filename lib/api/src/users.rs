@@ -36,6 +36,12 @@ pub struct UserRecord {
     /// The user's account at the OpenID provider.
     #[serde(default)]
     pub identity: Option<Identity>,
+    /// Whether that account was linked with an invitation's secret, or by the user while signed in.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_link_proven: bool,
+    /// The ids that the user had before a removal, under which their earlier traces are.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_ids: Vec<UserId>,
     /// The user's passkeys.
     #[serde(default)]
     pub passkeys: Vec<PasskeyRecord>,
@@ -154,7 +160,7 @@ pub struct LoginApproval {
 /// An object that a caller has set up, or a secret that they have read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Trace {
-    /// `sink`, `alert_destination`, `connection` or `secret`.
+    /// `secret`, or the kind of the object, such as `sink`, `alert_destination` or `connection`.
     pub kind: String,
     /// The object's id, or a description of the secret.
     pub object: String,

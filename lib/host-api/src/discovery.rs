@@ -83,6 +83,9 @@ pub struct Observer {
     /// The lowest port of a TCP route on which a router cannot listen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_port: Option<u16>,
+    /// The newest format of store rows that a router reads; 0 for one from before the third.
+    #[serde(default)]
+    pub store_format: u32,
 }
 
 /// The load of services, by service and the observer's job id, under the observer's lease. A row is written after a

@@ -11,7 +11,8 @@ use store_client::{StoreClient, StoreError};
 
 use crate::objects::SETTINGS;
 
-/// Search an app's logs on one host. It has the queries of [`crate::host::APP_LOG`] and of [`LogSearch`], and `hide_builds`.
+/// Search an app's logs on one host. It has the queries of [`crate::host::APP_LOG`] and of [`LogSearch`], `hide_builds` and
+/// `hide_scrub`.
 pub const HOST_SEARCH: Endpoint<(), Lines<SearchEvent>> = Endpoint::get("/host/apps/:app/log/search");
 
 /// The longest `grep` expression.

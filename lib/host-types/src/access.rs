@@ -2,6 +2,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -239,6 +240,9 @@ pub struct Origin {
     pub lapses_ms: Option<u64>,
     /// The number of times that the user has lost a role. An open call ends when it changes.
     pub revocations: u64,
+    /// The harms of the request, once they have passed protection.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub harms: Vec<crate::harm::Harm>,
 }
 
 /// The authenticated caller of an operation.

@@ -38,6 +38,12 @@ pub struct ApiError {
 pub struct ErrorDetail {
     /// The field with the invalid value.
     pub field: String,
+    /// For `consent_required`, the consequences of the request.
+    #[serde(skip_serializing_if = "alloc::vec::Vec::is_empty")]
+    pub harms: alloc::vec::Vec<crate::harm::Harm>,
+    /// The value of the header `Slipway-Consent` that accepts them.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub consent: String,
 }
 
 macro_rules! codes {
@@ -207,7 +213,7 @@ impl ApiError {
         message.push(' ');
         message.push_str(why);
         ApiError {
-            detail: Some(Box::new(ErrorDetail { field: field.to_owned() })),
+            detail: Some(Box::new(ErrorDetail { field: field.to_owned(), ..ErrorDetail::default() })),
             ..ApiError::new(Code::Validation, message)
         }
     }

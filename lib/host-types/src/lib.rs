@@ -18,6 +18,7 @@ pub mod encryption;
 pub mod error;
 pub mod fault;
 pub mod flynn;
+pub mod harm;
 pub mod host;
 pub mod id;
 pub mod job;

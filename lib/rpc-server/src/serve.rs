@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use host_types::access::Principal;
+use host_types::harm::Harm;
 use host_types::{ApiError, Code};
 use http1::{Method, RequestHead};
 use os::signal::Shutdown;
@@ -79,6 +80,14 @@ impl Call {
         Call { params: params.iter().map(ToString::to_string).collect(), ..self.clone() }
     }
 
+    /// A copy whose accepted harms are these.
+    #[must_use]
+    pub fn with_harms(&self, harms: Vec<Harm>) -> Call {
+        let mut call = self.clone();
+        call.by.origin.harms = harms;
+        call
+    }
+
     /// The authenticated caller.
     #[must_use]
     pub fn by(&self) -> &Principal {
@@ -140,6 +149,8 @@ type Respond<S> = dyn Fn(&S, &Call, &mut Exchange<'_>) -> Result<(), ApiError> +
 
 type Gate<S> = dyn Fn(&S, Needs, &Call) -> Result<Principal, ApiError> + Send + Sync;
 
+type Assess<S> = fn(&S, &Call, &mut Exchange<'_>) -> Result<Vec<Harm>, ApiError>;
+
 struct Entry<S> {
     method: Method,
     segments: Vec<&'static str>,
@@ -156,6 +167,7 @@ pub struct Service<S> {
     /// The paths of the gRPC methods.
     rpcs: Vec<&'static str>,
     gate: Box<Gate<S>>,
+    assess: Assess<S>,
     /// Receives the errors of the endpoints' handlers.
     on_error: fn(&S, &Call, &ApiError),
     /// Calls in progress, tracked only if there is an authorizer.
@@ -180,6 +192,7 @@ impl<S: Send + Sync + 'static> Service<S> {
             fallback: None,
             rpcs: Vec::new(),
             gate,
+            assess: |_, _, _| Ok(Vec::new()),
             on_error: |_, _, _| {},
             open_calls: None,
             is_replaceable: false,
@@ -213,6 +226,13 @@ impl<S: Send + Sync + 'static> Service<S> {
     ) -> Service<S> {
         self.gate = Box::new(gate);
         self.open_calls = Some(OpenCalls::default());
+        self
+    }
+
+    /// Pass each authorized request to `assess` before its handler. It refuses the request, or returns the harms that it accepts.
+    #[must_use]
+    pub fn assessed(mut self, assess: Assess<S>) -> Service<S> {
+        self.assess = assess;
         self
     }
 
@@ -326,7 +346,11 @@ impl<S: Send + Sync + 'static> Service<S> {
                 _ => None,
             };
             let _registration = registration.transpose()?;
-            let outcome = (entry.respond)(&self.state, &call, exchange);
+            let outcome = match (self.assess)(&self.state, &call, exchange) {
+                Ok(harms) if harms.is_empty() => (entry.respond)(&self.state, &call, exchange),
+                Ok(harms) => (entry.respond)(&self.state, &call.with_harms(harms), exchange),
+                Err(error) => Err(error),
+            };
             return outcome.inspect_err(|error| (self.on_error)(&self.state, &call, error));
         }
         if let Some(respond) = &self.fallback {

@@ -18,7 +18,10 @@ use crate::remote::Remote;
 use crate::services;
 use crate::wire::{BODY_BYTES_MAX, Wire, read_bounded};
 
+mod consent;
 mod edit;
+
+pub use consent::Consenter;
 
 /// Idle connections kept for the next call.
 const POOL_MAX: usize = 8;
@@ -51,6 +54,7 @@ pub struct Client {
     /// Sent with each call.
     headers: Arc<Vec<(&'static str, String)>>,
     flag: Option<(RequestFilter, Arc<AtomicBool>)>,
+    consenter: Option<Arc<dyn Consenter>>,
 }
 
 /// Selects requests by their method, and by their path with its query.
@@ -195,6 +199,7 @@ impl Client {
             repeat: Repeat::Harmful,
             headers: Arc::default(),
             flag: None,
+            consenter: None,
         }
     }
 
@@ -352,7 +357,10 @@ impl Client {
     }
 
     fn send_json(&self, method: &Method, path: &str, json: &[u8]) -> Result<Response, CallError> {
-        self.request(method, path, &[("Content-Type", "application/json")], Body::json(json))
+        match &self.consenter {
+            Some(user) if *method != Method::Get => self.request_with_consent(user.as_ref(), method, path, json),
+            _ => self.request(method, path, &[("Content-Type", "application/json")], Body::json(json)),
+        }
     }
 
     fn send(

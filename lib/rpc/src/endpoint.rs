@@ -42,10 +42,11 @@ pub struct Entry {
     pub reply: fn(&mut SchemaGenerator) -> Content,
 }
 
-/// Declare endpoints, and `TABLE` with all of them, so that server, client and documentation share one definition.
+/// Declare endpoints, and `TABLE` with all of them, so that server, client and documentation share one definition. The last
+/// column is of the type `Impact` at the place of the call.
 #[macro_export]
 macro_rules! endpoints {
-    ($($(#[doc = $text:literal])+ $name:ident: $method:ident $path:literal $([$($query:literal)+])?, $needs:expr, $body:ty => $reply:ty;)*) => {
+    ($($(#[doc = $text:literal])+ $name:ident: $method:ident $path:literal $([$($query:literal)+])?, $needs:expr, $body:ty => $reply:ty, $impact:expr;)*) => {
         $($(#[doc = $text])+ pub const $name: Endpoint<$body, $reply> = Endpoint::$method($path).needs($needs);)*
 
         /// All endpoints.
@@ -59,6 +60,9 @@ macro_rules! endpoints {
             body: <$body as $crate::openapi::Shape>::content,
             reply: <$reply as $crate::openapi::Shape>::content,
         },)*];
+
+        /// The consequences of the endpoints, in the order of [`TABLE`].
+        pub const IMPACTS: &[Impact] = &[$($impact),*];
     };
 }
 

@@ -158,7 +158,12 @@ fn add_replies(known: &mut Value, new: Value) {
         if slot.is_null() {
             *slot = reply.clone();
         } else if let (Some(forms), Some(more)) = (slot["content"].as_object_mut(), reply["content"].as_object()) {
-            forms.extend(more.clone());
+            for (kind, form) in more {
+                let known = forms.entry(kind).or_insert_with(|| form.clone());
+                if known != form {
+                    known["schema"] = json!({ "anyOf": [known["schema"], form["schema"]] });
+                }
+            }
         }
     }
 }

@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Grant;
+use crate::audience::Audience;
 use crate::flynn;
 use crate::id::{AppId, AppName, ArtifactId, DeploymentId, KeyId, ProcessType, ReleaseId, ServiceName};
 use crate::job::{HealthCheck, Resources};
@@ -74,6 +75,9 @@ pub struct App {
     /// Whether destroying its data needs a person's confirmation. That also holds for the other apps of its environment.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub protected: bool,
+    /// The visitors that its routes admit. A preview has those of its parent.
+    #[serde(default, skip_serializing_if = "Audience::is_default")]
+    pub visitors: Audience,
     /// Creation time (RFC 3339).
     #[serde(default)]
     pub created_at: Option<String>,

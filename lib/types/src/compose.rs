@@ -325,6 +325,9 @@ pub struct ComposeChange {
     /// The data that goes to the trash.
     #[serde(default, skip_serializing_if = "is_default")]
     pub deletes: Vec<String>,
+    /// The ways in which the service becomes less private.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub exposes: Vec<String>,
 }
 
 /// The kind of a service's change.

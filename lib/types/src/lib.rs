@@ -15,6 +15,7 @@ extern crate alloc;
 
 pub mod access;
 pub mod app;
+pub mod audience;
 pub mod code;
 pub mod compose;
 pub mod condition;
@@ -28,6 +29,7 @@ pub mod preview;
 pub mod process;
 pub mod procfile;
 pub mod provider;
+pub mod ranges;
 pub mod resource_operation;
 pub mod retention;
 pub mod rollout;
@@ -38,7 +40,7 @@ pub mod trash;
 pub use error::{ApiError, Code};
 pub use fault::Fault;
 pub use host_types::{
-    artifact, cell, container, datastore, encryption, error, fault, flynn, host, id, job, limit, listening, network,
-    readiness, secret, stack, step, text, traffic, units,
+    artifact, cell, container, datastore, encryption, error, fault, flynn, harm, host, id, job, limit, listening,
+    network, readiness, secret, stack, step, text, traffic, units,
 };
 pub use id::*;

@@ -1,4 +1,4 @@
-//! Operations that add, rotate or remove a resource. The controller runs each to its end, with or without the client.
+//! Operations that add, attach, rotate, detach or remove a resource. The controller runs each to its end, with or without the client.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,6 +19,10 @@ pub enum ResourceAction {
     Rotate,
     /// Deploy the app without the resource's variables, and delete the resource.
     Remove,
+    /// Give the app an existing resource, and deploy it with the resource's variables.
+    Attach,
+    /// Deploy the app without the resource's variables, and take the resource from it. The resource stays.
+    Detach,
 }
 
 /// The progress of an operation.

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::app::Map;
+use crate::ranges::Ranges;
 use crate::{ApiError, RouteId, ServiceName};
 
 /// The domain of the catch-all route.
@@ -90,6 +91,11 @@ pub struct Route {
     /// Whether no automatic certificate is ordered for it. Only previews have it.
     #[serde(default, skip_serializing_if = "is_usual")]
     pub skips_acme: bool,
+    /// Whether a router admits nobody until it has the visitors of the route's app, which come through another watch. It is only
+    /// in the stored row.
+    #[serde(default, skip_serializing_if = "is_usual")]
+    #[schemars(skip)]
+    pub awaits_visitors: bool,
     /// Limits, timeouts, headers and error pages.
     #[serde(default, skip_serializing_if = "is_usual")]
     pub policy: Policy,
@@ -120,6 +126,7 @@ impl Route {
             certificate: None,
             certificate_of: None,
             skips_acme: false,
+            awaits_visitors: false,
             policy: Policy::default(),
             created_at: None,
             updated_at: None,
@@ -289,6 +296,15 @@ pub struct Policy {
     /// The paths that need no login, each with the paths below it.
     #[serde(skip_serializing_if = "is_usual")]
     pub login_exempt: Vec<String>,
+    /// The only addresses that are admitted, in place of those that the app allows.
+    #[serde(skip_serializing_if = "is_usual")]
+    pub allow: Ranges,
+    /// The addresses that are refused, besides those that the app denies.
+    #[serde(skip_serializing_if = "is_usual")]
+    pub deny: Ranges,
+    /// Whether the app's login, password and allowed addresses do not apply.
+    #[serde(skip_serializing_if = "is_usual")]
+    pub public: bool,
     /// Custom HTML error pages, by error code (`maintenance`) or status (`503`).
     #[serde(skip_serializing_if = "is_usual")]
     pub pages: Map,
@@ -306,7 +322,17 @@ impl Policy {
     /// # Errors
     /// Names the first invalid field.
     pub fn check(&self, kind: RouteKind) -> Result<(), ApiError> {
-        let invalid = |field: &str, rule: &str| Err(ApiError::invalid(&format!("policy.{field}"), rule));
+        self.check_as("policy", kind)
+    }
+
+    /// Whether it has a setting that routers from before [`crate::host::VISITORS_FORMAT`] ignore.
+    #[must_use]
+    pub fn needs_visitors_format(&self) -> bool {
+        !self.allow.is_empty() || !self.deny.is_empty() || self.public
+    }
+
+    pub(crate) fn check_as(&self, name: &str, kind: RouteKind) -> Result<(), ApiError> {
+        let invalid = |field: &str, rule: &str| Err(ApiError::invalid(&format!("{name}.{field}"), rule));
         let ranges = [
             ("proxy_protocol", self.proxy_protocol.map(u64::from), 1..=2),
             ("weights", Some(self.weights.values().copied().map(u64::from).sum()), 0..=100),
@@ -422,6 +448,30 @@ impl ClientTimeouts {
             None => Ok(()),
         }
     }
+}
+
+/// The proxies and load balancers in front of the routers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct TrustedProxies {
+    /// The peers whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
+    pub trusted_proxies: Ranges,
+    /// The further `X-Forwarded-*` headers that those peers set.
+    pub trusted_headers: Vec<String>,
+    /// The peers that begin each connection with a PROXY protocol header.
+    pub proxy_protocol_from: Ranges,
+}
+
+/// Whether a header can be declared as set by trusted proxies.
+#[must_use]
+pub fn is_forwarding_header(name: &str) -> bool {
+    let rest = name.get(..12).filter(|start| start.eq_ignore_ascii_case("x-forwarded-")).map(|_| &name[12..]);
+    // The router removes that one in any case.
+    rest.is_some_and(|rest| {
+        !rest.is_empty()
+            && rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            && !rest.eq_ignore_ascii_case("server")
+    })
 }
 
 /// The shortest timeout of a client connection. A shorter one would lock distant clients out of every app.

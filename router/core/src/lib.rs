@@ -59,9 +59,10 @@ pub use limits::Settings;
 pub use logins::Logins;
 pub use mirror::Mirror;
 pub use preamble::{Ends, Preamble};
-pub use proxies::{Proxies, is_forwarding_header};
+pub use proxies::Proxies;
 pub use routing::{
     BackendQuery, Change, Choice, Due, Found, Instance, Outcome, Progress, RouteQuery, RoutingState, Unroutable,
 };
 pub use session::{BackendProtocol, Connection, Effect, Event, Peer, Record, Reuse, Session, ShedPriority, Side};
 pub use table::{Entry, Table};
+pub use types::route::is_forwarding_header;

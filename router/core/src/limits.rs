@@ -167,6 +167,23 @@ impl Settings {
         unix_millis_at_start: 0,
     };
 
+    /// The trusted proxies.
+    #[must_use]
+    pub fn trusted_proxies(&self) -> types::route::TrustedProxies {
+        types::route::TrustedProxies {
+            trusted_proxies: self.proxies.0.clone(),
+            trusted_headers: self.trusted_headers.clone(),
+            proxy_protocol_from: self.balancers.0.clone(),
+        }
+    }
+
+    /// Replaces them.
+    pub fn set_proxies(&mut self, trusted: types::route::TrustedProxies) {
+        self.proxies = Proxies(trusted.trusted_proxies);
+        self.trusted_headers = trusted.trusted_headers;
+        self.balancers = Proxies(trusted.proxy_protocol_from);
+    }
+
     /// Replaces the timeouts that the operator can set.
     pub fn set_timeouts(&mut self, timeouts: ClientTimeouts) {
         self.head_wait = Duration::from_millis(timeouts.header_timeout_ms);

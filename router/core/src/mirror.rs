@@ -55,6 +55,7 @@ impl Mirror {
             | Change::Challenges(_)
             | Change::Blocked(_)
             | Change::Ready(_)
+            | Change::Audience(_)
             | Change::Logins(_) => true,
         }
     }

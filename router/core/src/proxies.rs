@@ -1,64 +1,46 @@
 //! Trusted proxies in front of this router: their address ranges and their forwarding headers.
 
 use alloc::string::String;
-use alloc::vec::Vec;
-use core::net::IpAddr;
+use core::net::{IpAddr, SocketAddr};
 
 use http1::Headers;
+use types::ranges::{Range, Ranges};
 
 /// Trusted address ranges. An empty list trusts no peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Proxies(Vec<(IpAddr, u8)>);
+pub struct Proxies(pub Ranges);
 
 impl Proxies {
     /// The empty list.
-    pub const NONE: Proxies = Proxies(Vec::new());
+    pub const NONE: Proxies = Proxies(Ranges::NONE);
 
     /// Returns the client behind a chain of proxies: the last untrusted address. Earlier entries are that client's unverified
     /// claims.
     pub(crate) fn client(&self, forwarded: &str) -> Option<IpAddr> {
-        let row = forwarded.rsplit(',').map_while(|text| text.trim().parse::<IpAddr>().ok());
-        // A proxy with a dual-stack socket may write IPv4 addresses as `::ffff:a.b.c.d`.
-        let row = row.map(|address| address.to_canonical());
-        row.clone().find(|address| !self.contains(*address)).or_else(|| row.last())
+        let mut client = None;
+        for text in forwarded.rsplit(',').map(str::trim) {
+            // Some proxies add the port, and one with a dual-stack socket may write IPv4 addresses as `::ffff:a.b.c.d`.
+            let address = text.parse().or_else(|_| text.parse().map(|end: SocketAddr| end.ip())).ok()?.to_canonical();
+            client = Some(address);
+            if !self.contains(address) {
+                break;
+            }
+        }
+        client
     }
 
     /// Adds an address, or a range such as `10.0.0.0/8`. Returns whether the text was valid.
     pub fn add(&mut self, text: &str) -> bool {
-        let (address, prefix) = text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
-        let Ok(address) = address.parse::<IpAddr>() else { return false };
-        let longest = if address.is_ipv4() { 32 } else { 128 };
-        let prefix = prefix.map_or(Some(longest), |text| text.parse().ok().filter(|prefix| *prefix <= longest));
-        self.0.extend(prefix.map(|prefix| (address, prefix)));
-        prefix.is_some()
+        let Some(range) = Range::around(text) else { return false };
+        self.0 = self.0.with(&Ranges::new([range].into()));
+        true
     }
 
     /// Whether `address` lies in one of them.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        let same = |one: u128, other: u128, bits: u8, prefix: u8| {
-            one.checked_shr(u32::from(bits - prefix)) == other.checked_shr(u32::from(bits - prefix))
-        };
-        self.0.iter().any(|(range, prefix)| match (range, address) {
-            (IpAddr::V4(range), IpAddr::V4(address)) => {
-                same(u32::from(*range).into(), u32::from(address).into(), 32, *prefix)
-            }
-            (IpAddr::V6(range), IpAddr::V6(address)) => same((*range).into(), address.into(), 128, *prefix),
-            _ => false,
-        })
+        self.0.contains(address)
     }
-}
-
-/// Whether a header can be declared as set by trusted proxies.
-#[must_use]
-pub fn is_forwarding_header(name: &str) -> bool {
-    let rest = name.get(..12).filter(|start| start.eq_ignore_ascii_case("x-forwarded-")).map(|_| &name[12..]);
-    // The router removes that one in any case.
-    rest.is_some_and(|rest| {
-        !rest.is_empty()
-            && rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-            && !rest.eq_ignore_ascii_case("server")
-    })
 }
 
 /// The `X-Forwarded-*` headers of a trusted proxy.
@@ -119,6 +101,8 @@ mod tests {
         assert_eq!(proxies.client("1.1.1.1, 203.0.113.9, 10.1.0.1"), "203.0.113.9".parse().ok());
         assert_eq!(proxies.client("::ffff:203.0.113.9, ::ffff:10.1.0.1"), "203.0.113.9".parse().ok());
         assert_eq!(proxies.client("1.1.1.1, unknown"), None);
+        assert_eq!(proxies.client("unknown, 10.1.0.1"), None);
+        assert_eq!(proxies.client("1.1.1.1, 203.0.113.9:4711"), "203.0.113.9".parse().ok());
         let mut all = Proxies::default();
         assert!(all.add("0.0.0.0/0") && all.add("::/0"));
         assert!(all.contains("203.0.113.1".parse().unwrap()) && all.contains("::1".parse().unwrap()));

@@ -1,5 +1,6 @@
 //! The routing state of one worker: its routes and backends, and the progress it can report as an observer.
 
+use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::rc::Rc;
 use alloc::string::String;
@@ -10,6 +11,7 @@ use core::time::Duration;
 
 use stdx::{Instant, Rng};
 use types::app::Share;
+use types::audience::{Admission, Audience};
 use types::login::RETURN_PATH;
 use types::route::Route;
 use types::{ReleaseId, RouteId, ServiceName};
@@ -75,6 +77,8 @@ pub enum Change {
     Ready(bool),
     /// All that is needed to check logins.
     Logins(Arc<Logins>),
+    /// The visitors that apps admit, by the apps' ids.
+    Audience(Arc<BTreeMap<String, Audience>>),
 }
 
 impl Change {
@@ -169,8 +173,8 @@ pub struct Due {
     pub leaving: Vec<(BackendId, Duration)>,
     /// Sessions whose queued requests may now have a backend.
     pub awaited: Vec<usize>,
-    /// Whether logins have changed. Sessions that have lost theirs must be told.
-    pub has_new_logins: bool,
+    /// Whether logins, routes or the visitors of apps have changed. Sessions that have lost their access must be told.
+    pub has_new_access: bool,
 }
 
 /// How a connection attempt or a request at a backend ended.
@@ -217,7 +221,10 @@ impl RoutingState {
     /// Applies a change and adds the resulting actions to `due`.
     pub fn apply(&mut self, change: Change, due: &mut Due) {
         match change {
-            Change::Route(route) => self.table.put(route),
+            Change::Route(route) => {
+                self.table.put(route);
+                due.has_new_access = true;
+            }
             Change::RouteGone(id) => self.table.remove(&id),
             // Treated as removed, so that no drain waits for its requests.
             Change::Instance(instance, _) if instance.drains.is_some() && !self.table.drains(&instance.service) => {
@@ -251,7 +258,11 @@ impl RoutingState {
             Change::Ready(is_ready) => self.is_ready = is_ready,
             Change::Logins(logins) => {
                 self.table.logins.borrow_mut().replace(logins);
-                due.has_new_logins = true;
+                due.has_new_access = true;
+            }
+            Change::Audience(apps) => {
+                self.table.set_visitors(apps);
+                due.has_new_access = true;
             }
             Change::Seen(revision) => self.seen = self.seen.max(revision),
         }
@@ -278,6 +289,21 @@ impl RoutingState {
             RouteQuery::Port(port) => self.table.find_port(port),
         };
         entry.cloned().map_or(Found::Nothing, Found::Route)
+    }
+
+    /// The visitors that would be admitted now in place of an exchange that began under `entry`.
+    pub(crate) fn admission(&self, entry: &Entry, query: RouteQuery<'_>) -> Cow<'_, Admission> {
+        let current = match query {
+            RouteQuery::Url { host, path } => self.table.find(host, path),
+            RouteQuery::Port(port) => self.table.find_port(port),
+        };
+        match current {
+            Some(current) if current.route().parent_ref == entry.route().parent_ref => {
+                Cow::Borrowed(&current.admission)
+            }
+            // An exchange outlasts its route.
+            _ => Cow::Owned(self.table.admission(entry.route()).unwrap_or_else(|| entry.admission.clone())),
+        }
     }
 
     /// Assigns a request to a backend. Pair each success with [`RoutingState::close`].

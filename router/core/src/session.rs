@@ -527,11 +527,11 @@ impl Machine for Session {
             }
             Event::TurnAway => self.turned_away = true,
             Event::Shed => self.shed(now, effects),
-            Event::LoginEnded if self.has_lost_login() => {
-                self.explain("the user's access has ended");
+            Event::AccessEnded if self.exchange.is_some() => {
+                self.explain("the visitor's access has ended");
                 self.abort(now, 401, Fault::Login(login::Denial::Anonymous).code(), effects);
             }
-            Event::LoginEnded => {}
+            Event::AccessEnded => {}
         }
         self.advance(now, effects);
         self.check_invariants();

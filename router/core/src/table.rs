@@ -9,7 +9,8 @@ use alloc::vec::Vec;
 use core::cell::RefCell;
 
 use hashbrown::HashTable;
-use types::route::{Route, RouteKind};
+use types::audience::{Admission, Audience};
+use types::route::{APP_PARENT, Route, RouteKind};
 use types::traffic::Tally;
 use types::{RouteId, ServiceName};
 
@@ -23,6 +24,8 @@ pub struct Table {
     /// By [`key`], the longest path first.
     places: HashTable<(String, Vec<Rc<Entry>>)>,
     compressors: Rc<()>,
+    /// By the id of the app.
+    visitors: Arc<BTreeMap<String, Audience>>,
     pub(crate) logins: Rc<RefCell<Verifier>>,
 }
 
@@ -30,6 +33,7 @@ pub struct Table {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Entry {
     pub(crate) guard: Arc<Guard>,
+    pub(crate) admission: Admission,
     /// Traffic statistics of the route in this worker. They survive updates of the route.
     pub tally: Rc<RefCell<Tally>>,
     /// Each response of this worker that is being compressed has a weak reference to it.
@@ -63,14 +67,40 @@ impl Table {
         let (id, key) = (guard.route.id.clone(), key(&guard.route));
         let tally = self.routes.get(&id).map(|old| Rc::clone(&old.tally)).unwrap_or_default();
         self.remove(&id);
-        let entry =
-            Rc::new(Entry { guard, tally, compressors: Rc::clone(&self.compressors), logins: Rc::clone(&self.logins) });
+        let admission = self.admission(&guard.route).unwrap_or_else(|| Admission {
+            is_closed: guard.route.awaits_visitors,
+            ..Admission::of(&guard.route, &Audience::default())
+        });
+        let entry = Rc::new(Entry {
+            guard,
+            admission,
+            tally,
+            compressors: Rc::clone(&self.compressors),
+            logins: Rc::clone(&self.logins),
+        });
         let place = self.places.entry(hash(&key), |(other, _)| *other == key, |(other, _)| hash(other));
         let (_, entries) = place.or_insert((key, Vec::new())).into_mut();
         entries.push(Rc::clone(&entry));
         // Of two routes for the same, the one with the lower id, whatever order they came in.
         entries.sort_by(|a, b| (b.prefix().len(), &a.route().id).cmp(&(a.prefix().len(), &b.route().id)));
         self.routes.insert(id, entry);
+    }
+
+    /// The visitors that a route admits, if those of its app are known.
+    pub(crate) fn admission(&self, route: &Route) -> Option<Admission> {
+        Some(Admission::of(route, self.visitors.get(route.parent_ref.strip_prefix(APP_PARENT)?)?))
+    }
+
+    /// Replace the visitors of apps. The routes of an app that is left out stay as they are, since they are about to be removed.
+    pub(crate) fn set_visitors(&mut self, visitors: Arc<BTreeMap<String, Audience>>) {
+        let before = core::mem::replace(&mut self.visitors, visitors);
+        let is_changed = |entry: &&Entry| {
+            let app = entry.route().parent_ref.strip_prefix(APP_PARENT).unwrap_or_default();
+            self.visitors.get(app).is_some_and(|now| before.get(app) != Some(now))
+        };
+        for guard in Vec::from_iter(self.iter().filter(is_changed).map(|entry| Arc::clone(&entry.guard))) {
+            self.put(guard);
+        }
     }
 
     /// Remove a route.

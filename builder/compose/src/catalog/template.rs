@@ -34,6 +34,8 @@ pub struct Choices<'a> {
     pub is_managed: bool,
     /// The password of its URLs.
     pub password: &'a str,
+    /// The newest format of the store that the cluster's controller has.
+    pub store_format: u32,
 }
 
 /// A template as a project.
@@ -235,7 +237,10 @@ impl Converter {
             && http.is_none();
         let password = image::digest_of(choices.password.as_bytes());
         let settings = match http {
-            Some(_) => Some(json!({ "routes": [{ "policy": { "password_sha256": password } }] })),
+            Some(_) if choices.store_format < types::host::VISITORS_FORMAT => {
+                Some(json!({ "routes": [{ "policy": { "password_sha256": password } }] }))
+            }
+            Some(_) => Some(json!({ "visitors": { "password_sha256": password } })),
             None => (is_postgres && choices.is_managed).then(|| json!({ "managed": true })),
         };
         self.notes.extend((is_postgres && !choices.is_managed).then(|| format!("{name} can be a managed PostgreSQL, with backups and failover: add `x-slipway: {{managed: true}}` to it")));

@@ -37,7 +37,7 @@ include: [/etc/other.yaml]
 fn convert(file: &str, is_managed: bool) -> Result<Converted, ApiError> {
     let bytes =
         json!({ "notes": { "slogan": "Keeps\u{1b} notes", "compose": BASE64.encode(file.as_bytes()) } }).to_string();
-    let choices = Choices { project: "mine", is_managed, password: "secret" };
+    let choices = Choices { project: "mine", is_managed, password: "secret", store_format: types::host::STORE_FORMAT };
     Catalog::parse("here", bytes.as_bytes())?
         .convert("notes", &choices, &|name| Ok(image::digest_of(name.repository().as_bytes())))
 }
@@ -72,10 +72,7 @@ fn template_becomes_a_project_with_secrets_a_password_and_digests() {
         Vec::from_iter(notes.ports.iter().map(|port| (port.target, port.is_private))),
         [(3000, false), (22, true)]
     );
-    assert_eq!(
-        json!(notes.settings),
-        json!({ "routes": [{ "policy": { "password_sha256": image::digest_of(b"secret") } }] })
-    );
+    assert_eq!(json!(notes.settings), json!({ "visitors": { "password_sha256": image::digest_of(b"secret") } }));
     assert_eq!(notes.files.as_ref().unwrap().paths, ["/start.sh"]);
     assert!(converted.file.contains("echo $$HOME\n") && converted.file.contains("publisher"), "{}", converted.file);
     assert!(db.settings.managed.is_some() && !db.volumes[0].has_files && db.image == "postgres:17");

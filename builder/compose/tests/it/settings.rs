@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 /// The requests that carry settings, each with the part of `x-slipway` that has fields of the same names.
-const SETTINGS: [(&str, &str); 14] = [
+const SETTINGS: [(&str, &str); 15] = [
     ("NewApp", "ServiceSettings"),
     ("NewRelease", "ServiceSettings"),
     ("NewScale", "ProcessSettings"),
@@ -15,6 +15,7 @@ const SETTINGS: [(&str, &str); 14] = [
     ("Autoscale", "Autoscale"),
     ("NewRoute", "RouteSettings"),
     ("Policy", "Policy"),
+    ("AudienceSettings", "AudienceSettings"),
     ("NewTask", "TaskSettings"),
     ("StandbySettings", "VolumeStandby"),
     ("PreviewSettingsChange", "ProjectPreviews"),

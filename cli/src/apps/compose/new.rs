@@ -55,7 +55,9 @@ pub(super) fn new(context: &Context, args: &New, project: Option<&str>, file: &P
         return Ok(());
     };
     let (name, password) = (catalog::project_name(template), catalog::password());
-    let choices = Choices { project: project.unwrap_or(&name), is_managed: args.managed, password: &password };
+    let store_format = context.controller()?.call(&endpoints::STATUS, &[], &())?.data.store_format;
+    let choices =
+        Choices { project: project.unwrap_or(&name), is_managed: args.managed, password: &password, store_format };
     let converted = catalog.convert(template, &choices, &|image| catalog::digest(image, &registries))?;
     write_new(&[(file.to_owned(), converted.file, 0o644)])?;
     converted.notes.iter().for_each(|note| term::note(note));

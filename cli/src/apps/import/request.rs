@@ -83,6 +83,7 @@ fn settings(contents: &Contents, name: &AppName) -> NewApp {
             watch_s: old.rollout.watch_s,
         }),
         keep: Some(old.keep),
+        visitors: Some(old.visitors.clone()).filter(|visitors| !visitors.is_default()),
     }
 }
 

@@ -43,6 +43,8 @@ pub struct Seen {
     pub diverted: Vec<(u16, String)>,
     /// Whether every deployer may publish host ports, as in a cluster from before that needed a higher role.
     pub has_open_host_ports: bool,
+    /// The gaps in the guards of apps and in the sign-in of users.
+    pub access: Option<api::controller::AccessReview>,
     /// Days since the host's certificate was renewed.
     pub certificate_days: Option<u64>,
     /// The cluster's status and conditions.
@@ -259,6 +261,18 @@ fn machine(seen: &Seen) -> Vec<Finding> {
         let todo = vec![format!("move one of the two to another port; `slipway process --app {app}` shows the job's")];
         all.push(Finding { todo, ..found(Fault::PortInUse, what) });
     }
+    if let Some(access) = &seen.access {
+        let note = |fault, text: &str| {
+            let (what, remedy) = text.split_once("; ").unwrap_or((text, ""));
+            Finding { weight: Weight::Note, todo: vec![remedy.to_owned()], ..found(fault, what) }
+        };
+        all.extend(access.apps.iter().map(|text| note(Fault::GuardIncomplete, text)));
+        all.extend(access.users.iter().map(|text| note(Fault::SignInDoubtful, text)));
+        if !access.strict {
+            let text = "tokens and the role app-preview may do more than in a new cluster; `slipway user strict` lists that, and `slipway user strict on` ends it";
+            all.push(note(Fault::RoleTooSmall, text));
+        }
+    }
     if seen.has_open_host_ports {
         let what = "the role app-deploy can publish any port from 1024 on the hosts, and so take the traffic of their programs";
         let todo = vec![
@@ -307,7 +321,7 @@ pub(super) fn fine(seen: &Seen) -> Vec<String> {
     }
     if let Some(more) = &seen.trusted_headers {
         let more = String::from_iter(more.iter().map(|name| format!(", {name}")));
-        all.push(format!("proxies    may set X-Forwarded-For, X-Forwarded-Proto{more}; the others are dropped, unless --trusted-header names them"));
+        all.push(format!("proxies    may set X-Forwarded-For, X-Forwarded-Proto{more}; the others are dropped, unless `slipway route proxies --headers` names them"));
     }
     let failed: BTreeSet<&str> = probes(seen, ProbeOutcome::Failed).map(|(_, probe)| probe.name.as_str()).into_set();
     let passed: BTreeSet<&str> = probes(seen, ProbeOutcome::Passed).map(|(_, probe)| probe.name.as_str()).into_set();

@@ -185,6 +185,8 @@ impl<'a> Chosen<'a> {
                 _ => Tool::Backups,
             }),
             Verb::Fork { at, alias, to, plan } => {
+                let app =
+                    self.controller.call(&endpoints::APP, &[to.as_deref().unwrap_or(self.app.name.as_str())], &())?;
                 let at = at.as_deref().map(moment).transpose()?;
                 match at {
                     Some(time) => self.reaches(time).map(drop)?,
@@ -196,8 +198,6 @@ impl<'a> Chosen<'a> {
                     self.announce_backup(time);
                 }
                 let alias = alias.or_else(|| to.is_none().then(|| "FORK".to_owned()));
-                let app =
-                    self.controller.call(&endpoints::APP, &[to.as_deref().unwrap_or(self.app.name.as_str())], &())?;
                 let new = NewDatastore {
                     plan: Some(plan),
                     alias,

@@ -131,6 +131,7 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
             chosen.check_may_restore()?;
             let latest_ms = chosen.reaches(time)?;
             ask(yes, &format!("undoing all commits to {} since {time}", chosen.name()))?;
+            chosen.admit_restore(time)?;
             let undo = prepare_undo(&chosen, latest_ms)?;
             chosen
                 .change(&format!("Going back to {time}"), &DatastoreChange::Restore(time.to_string()))

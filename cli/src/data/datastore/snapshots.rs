@@ -103,6 +103,18 @@ impl Chosen<'_> {
         Ok(())
     }
 
+    /// Have the controller admit a restore, with the confirmation of a protected app, before its backup is taken.
+    pub(super) fn admit_restore(&self, time: WallTime) -> Result<()> {
+        let query = [("before_restore", &*time.to_string())];
+        match self.controller.call_query(&endpoints::DATASTORE_TOOL, &path(&self.resource), &query, &Tool::Summary) {
+            Err(error) if matches!(error.code(), Some(types::Code::Forbidden | types::Code::NotFound)) => {
+                Err(error.into())
+            }
+            // A database that does not respond can still be restored.
+            _ => Ok(()),
+        }
+    }
+
     /// Warn if the latest backup is the one with which the last restore can be undone.
     fn mind_undo(&self, ended: WallTime) -> Result<()> {
         let view = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?.view;
@@ -147,6 +159,7 @@ impl Chosen<'_> {
         if !args.yes {
             confirm(&format!("undoing all writes to {} since {time}", self.name()), self.app.name.as_str())?;
         }
+        self.admit_restore(time)?;
         let undo = self.prepare_undo(args.undo)?;
         self.change(&format!("Going back to {time}"), &DatastoreChange::Restore(time.to_string()))?;
         undo.iter().for_each(|undo| term::note(undo));

@@ -48,7 +48,6 @@ pub(super) fn deploy(
 ) -> Result<()> {
     let mut variables = given.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).into_map();
     variables.extend(flags.dockerfile.variables(path)?);
-    check_path(path)?;
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let from = from.map(|name| release::named(&controller, &app, name)).transpose()?;
@@ -70,6 +69,15 @@ pub(super) fn deploy(
     let from = from.as_ref().map(|release| release.id.as_str());
     let upload = Upload { path, included: &flags.include, cache: &flags.cache, settings, variables, from, facts };
     upload.send(context, &controller, &app)
+}
+
+/// Refuse arguments that are wrong for any app.
+pub(super) fn check(path: &Path, flags: &SourceFlags) -> Result<()> {
+    check_path(path)?;
+    if !path.is_dir() && !flags.include.is_empty() {
+        return Err(crate::support::failure::invalid("--include applies only to a directory").into());
+    }
+    Ok(())
 }
 
 fn apply(variables: &BTreeMap<String, Option<String>>, env: &mut Map) {

@@ -44,7 +44,6 @@ impl Upload<'_> {
         let metadata = fs::metadata(path).map_err(unreadable)?;
         let (content, summary): (Box<dyn Read>, _) = match metadata.is_dir() {
             true => directory(path, included, &self.facts)?,
-            false if !included.is_empty() => return Err(invalid("--include applies only to a directory").into()),
             false => (
                 Box::new(fs::File::open(path).map_err(unreadable)?),
                 format!("the archive {} ({})", path.display(), format_size(metadata.len())),

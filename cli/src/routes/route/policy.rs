@@ -4,6 +4,7 @@ use std::path::Path;
 
 use os::text::printable;
 use serde_json::{Value, json};
+use types::ranges::Ranges;
 use types::route::Policy;
 use types::{ApiError, Fault, units};
 
@@ -21,10 +22,11 @@ enum Unit {
     Millis,
     Text,
     List,
+    Ranges,
 }
 
 /// Each key with its field and value syntax. A key that ends with a dot is followed by a name.
-const KEYS: [(&str, &str, Unit); 27] = [
+const KEYS: [(&str, &str, Unit); 30] = [
     ("https_only", "https_only", Unit::Switch),
     ("hsts", "hsts_s", Unit::Seconds),
     ("h2c", "h2c", Unit::Switch),
@@ -49,6 +51,9 @@ const KEYS: [(&str, &str, Unit); 27] = [
     ("password_sha256", "password_sha256", Unit::Text),
     ("login", "login", Unit::Switch),
     ("login_exempt", "login_exempt", Unit::List),
+    ("allow", "allow", Unit::Ranges),
+    ("deny", "deny", Unit::Ranges),
+    ("public", "public", Unit::Switch),
     ("pages.", "pages", Unit::Text),
     ("log", "log_percent", Unit::Percent),
     ("log_json", "log_json", Unit::Switch),
@@ -69,6 +74,7 @@ impl Unit {
                 return Ok(file.as_deref().map_or(text, str::trim_end).into());
             }
             Unit::List => return Ok(text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()),
+            Unit::Ranges => return Ok(ranges(text, files)?.texts().into()),
             Unit::Count => return number(text, "a number"),
             Unit::Percent => return number(text.trim_end_matches('%'), "a percentage like 10%"),
             Unit::Switch => units::switch(text).map(Value::from),
@@ -89,15 +95,48 @@ impl Unit {
             Unit::Seconds => time(number.saturating_mul(1_000)),
             Unit::Millis => time(number),
             Unit::Text => printable(value.as_str().unwrap_or_default(), SHOWN_CHARS),
-            Unit::List => Vec::from_iter(value.as_array().into_iter().flatten().filter_map(Value::as_str)).join(","),
+            Unit::List | Unit::Ranges => {
+                Vec::from_iter(value.as_array().into_iter().flatten().filter_map(Value::as_str)).join(",")
+            }
         }
     }
+}
+
+/// A typed list of addresses, or the one in `@FILE`. An empty one is refused: it may come from a download that has failed, and an
+/// empty `allow` admits everybody.
+pub(super) fn ranges(text: &str, files: &mut Files) -> Result<Ranges, ApiError> {
+    let file = text.strip_prefix('@').map(|file| files.setting(Path::new(file))).transpose()?;
+    let ranges: Ranges =
+        file.as_deref().unwrap_or(text).parse().map_err(|cause: String| Fault::Validation.error(cause))?;
+    if ranges.is_empty() { Err(Fault::Validation.error("the list has no address")) } else { Ok(ranges) }
+}
+
+/// Apply `allow+=`, `allow-=`, `deny+=` or `deny-=`.
+fn edit_list(mut policy: Policy, key: &str, given: &Ranges) -> Result<Policy, ApiError> {
+    let list = if key.starts_with("allow") { &mut policy.allow } else { &mut policy.deny };
+    if key.ends_with('+') {
+        *list = list.with(given);
+        return Ok(policy);
+    }
+    if let Some(range) = given.as_slice().iter().find(|range| !list.as_slice().contains(range)) {
+        return Err(wrong(key, &format!("the list has no entry {range}")));
+    }
+    *list = Ranges::new(list.as_slice().iter().copied().filter(|range| !given.as_slice().contains(range)).collect());
+    if key == "allow-" && list.is_empty() {
+        return Err(
+            wrong(key, "without its last entry, the list would admit everybody").hint("`allow=default` does that")
+        );
+    }
+    Ok(policy)
 }
 
 /// Apply `KEY=VALUE` settings to a policy.
 pub(super) fn apply(policy: &Policy, pairs: &[String], files: &mut Files) -> Result<Policy, ApiError> {
     let mut new = pairs.iter().try_fold(policy.clone(), |policy, typed| {
         let (whole, text) = pair(typed)?;
+        if matches!(whole, "allow+" | "allow-" | "deny+" | "deny-") {
+            return edit_list(policy, whole, &ranges(text, files).map_err(|error| wrong(whole, &error.message))?);
+        }
         let (key, name) = whole.split_at(whole.find('.').map_or(whole.len(), |dot| dot + 1));
         let (_, field, unit) = KEYS.iter().find(|(known, ..)| *known == key).ok_or_else(|| unknown(whole))?;
         let mut all = json!(policy);
@@ -157,7 +196,7 @@ mod tests {
             concurrency=7 attempts=2 breaker=3 connect_timeout=500ms response_timeout=20s idle_timeout=5m \
             stream_timeout=1h queue_timeout=2m \
             request_headers.X-A=b=c response_headers.Server= compress=on maintenance=on login=on login_exempt=/up,/hooks \
-            pages.503=sorry log=1% log_json=on";
+            allow=10.0.0.0/8,::1 deny=10.0.0.1 public=on pages.503=sorry log=1% log_json=on";
         let typed: Vec<String> = typed.split(' ').map(str::to_owned).collect();
         let policy = apply(&Policy::default(), &typed).unwrap();
         assert_eq!((policy.hsts_s, policy.body_bytes), (Some(31_536_000), Some(10 << 20)));
@@ -168,6 +207,10 @@ mod tests {
         for bad in [
             "rate",
             "rat=1",
+            "allow=",
+            "allow=@/dev/null",
+            "allow-=10.0.0.0/8,::1",
+            "deny-=10.0.0.2",
             "rate=-1",
             "rate.x=1",
             "attempts=300",

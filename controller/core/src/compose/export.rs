@@ -306,6 +306,16 @@ fn add_items(settings: &mut ServiceSettings, member: &Member) {
                 });
             }
             Item::Keep(keep) => settings.keep = Some(keep),
+            Item::Audience(part) => {
+                let known = core::mem::take(&mut settings.visitors);
+                settings.visitors = types::audience::AudienceSettings {
+                    login: part.login.or(known.login),
+                    login_exempt: part.login_exempt.filter(|paths| !paths.is_empty()).or(known.login_exempt),
+                    password_sha256: part.password_sha256.or(known.password_sha256),
+                    allow: part.allow.or(known.allow),
+                    deny: part.deny.or(known.deny),
+                };
+            }
             Item::Link(app) => _ = settings.links.insert(app),
             Item::Route(mut route) => {
                 route.https_only = route.https_only.filter(|is_only| *is_only);

@@ -8,12 +8,14 @@ use alloc::vec::Vec;
 
 use stdx::IntoTree as _;
 use types::app::{App, Autoscale, Strategy};
+use types::audience::{Audience, AudienceSettings};
 use types::compose::{ProjectPreviews, RouteSettings, ServiceSettings, TaskSettings};
 use types::retention::{ClusterRetention, Retention};
 use types::rollout::Rollout;
 use types::route::{Policy, Route, RouteKind};
 use types::{ApiError, AppName, ProcessType, TaskName};
 
+use super::guards;
 use super::owned::{Owned, fingerprint};
 use super::schedule::{Phase, ServicePlan, Step};
 use super::state::Member;
@@ -35,6 +37,8 @@ pub enum Item {
     Link(AppName),
     /// A route.
     Route(Box<RouteSettings>),
+    /// One guard of all routes: the login, the password, or a list of addresses.
+    Audience(AudienceSettings),
     /// A task.
     Task(TaskName, Box<TaskSettings>),
     /// The autoscaling of a process type.
@@ -70,6 +74,7 @@ impl Item {
             Item::Route(route) if route.kind == RouteKind::Tcp => format!("route tcp:{}", route.port),
             Item::Route(route) if route.domain.is_empty() => format!("route URL{}", route.path),
             Item::Route(route) => format!("route {}{}", route.domain, route.path),
+            Item::Audience(part) => guards::name(part).into(),
             Item::Task(name, _) => format!("task {name}"),
             Item::Autoscale(kind, _) => format!("autoscaling of {kind}"),
             Item::Idle(kind, _) => format!("idle time of {kind}"),
@@ -90,6 +95,7 @@ impl Item {
         ];
         let autoscale = app.autoscale.iter().map(|(kind, rule)| Item::Autoscale(kind.clone(), *rule));
         own.into_iter()
+            .chain(guards::of_visitors(app.visitors.clone().into()))
             .chain(autoscale)
             .chain(app.wake.iter().map(|(kind, wake)| Item::Idle(kind.clone(), wake.idle_s)))
     }
@@ -133,11 +139,14 @@ impl Item {
     /// The phases in which it is unset and set. The route of a path needs that of its domain.
     fn phases(&self) -> (Phase, Phase) {
         match self {
+            // A guard comes before the new code, and goes after the guards that take its place.
+            Item::Audience(_) if is_reset(self) => (Phase::Settle, Phase::Settle),
+            Item::Audience(_) => (Phase::Settle, Phase::Prepare),
             // The app's URL must never be open without its password or login.
             Item::Route(route)
                 if route.path.is_empty()
                     && route.domain.is_empty()
-                    && (route.policy.password_sha256.is_some() || route.policy.login) =>
+                    && Audience::of_policy(&route.policy).is_private() =>
             {
                 (Phase::Withdraw, Phase::Prepare)
             }
@@ -204,6 +213,8 @@ pub(super) fn wanted(settings: &ServiceSettings, main: &ProcessType, is_image: b
     items.extend(settings.keep.map(|keep| Item::Keep(keep.over(&Retention::default()))));
     items.extend(settings.links.iter().cloned().map(Item::Link));
     items.extend(settings.routes.iter().map(route).collect::<Result<Vec<_>, _>>()?);
+    settings.visitors.over(&Audience::default()).check()?;
+    items.extend(guards::of_visitors(settings.visitors.clone()));
     items.extend(settings.tasks.iter().map(|(name, task)| {
         Item::of_task(name.clone(), TaskSettings { command: words(&task.command, is_image), ..task.clone() })
     }));
@@ -243,16 +254,52 @@ impl ServicePlan {
             }
             let value = Some(fingerprint(&item));
             owned.insert(&key, value);
-            if actual.remove(&key).is_none_or(|actual| !item.is_met_by(actual)) {
+            guards::record(&item, owned);
+            let current = actual.remove(&key);
+            let item = match current {
+                Some(current) => self.keep_guards(item, current, &before),
+                None => item,
+            };
+            if current.is_none_or(|current| !item.is_met_by(current)) {
                 let is_stopped = matches!(item, Item::Idle(..)) && member.is_some_and(|member| !member.is_on());
                 self.change.drift.extend((before.value(&key) == value && !is_stopped).then(|| key.to_string()));
                 self.add(item.phases().1, Step::Set(item), &key);
             }
         }
         for (key, item) in actual.into_iter().filter(|(key, item)| before.has(key) && !is_reset(item)) {
+            if let Item::Route(route) = item
+                && !guards::of_commands(item, &before).is_empty()
+            {
+                // The app's own URL stays, and so does a path whose requests would fall to its domain's route.
+                let domain = Item::Route(Box::new(RouteSettings { path: String::new(), ..(**route).clone() }));
+                if domain.default_value().is_some() || seen.contains_key(&domain.key()) || !before.has(&domain.key()) {
+                    let RouteSettings { domain, path, .. } = (**route).clone();
+                    let bare = self.keep_guards(
+                        Item::Route(Box::new(RouteSettings { domain, path, ..RouteSettings::default() })),
+                        item,
+                        &before,
+                    );
+                    if !bare.is_met_by(item) {
+                        self.add(item.phases().0, Step::Set(bare), &key);
+                    }
+                    continue;
+                }
+            }
             self.add(item.phases().0, Step::Unset(item.clone()), &format!("no {key}"));
         }
         Ok(())
+    }
+
+    fn keep_guards(&mut self, wanted: Item, actual: &Item, before: &Owned) -> Item {
+        let (item, kept) = guards::keep(wanted, actual, before);
+        if !kept.is_empty() {
+            self.change.notes.push(format!(
+                "keeps `{}` of its {}, which a command has set",
+                kept.join("`, `"),
+                item.key()
+            ));
+        }
+        item
     }
 }
 
@@ -276,6 +323,9 @@ impl Item {
             Item::DeployTimeout(_) => Item::DeployTimeout(Item::DEPLOY_TIMEOUT_S),
             Item::Rollout(_) => Item::Rollout(rollout()),
             Item::Keep(_) => Item::Keep(Retention::default()),
+            Item::Audience(_) => {
+                guards::of_visitors(Audience::default().into()).into_iter().find(|item| item.key() == self.key())?
+            }
             Item::Route(route) if route.kind == RouteKind::Http && route.domain.is_empty() && route.path.is_empty() => {
                 Item::Route(Box::default())
             }
@@ -284,7 +334,7 @@ impl Item {
     }
 }
 
-/// Warnings of the routes that the file does not name, and that lack its login, password or `url: false` for the app's own URL.
+/// Warnings of the routes that the file does not name, and that have an earlier password of the app's own URL, or defeat `url: false`.
 /// `domain set` and `rename` leave such routes behind.
 pub(super) fn ways_around(member: &Member, wanted: &[Item], has_url: Option<bool>) -> Vec<String> {
     let is_whole_domain = |route: &RouteSettings| route.kind == RouteKind::Http && route.path.is_empty();
@@ -299,8 +349,14 @@ pub(super) fn ways_around(member: &Member, wanted: &[Item], has_url: Option<bool
             continue;
         }
         let lack = match own {
-            Some(own) if own.login && !route.policy.login => "without the login",
-            Some(own) if own.password_sha256.is_some() && own.password_sha256 != route.policy.password_sha256 => {
+            Some(own) if own.login && !route.policy.login && route.policy.password_sha256.is_some() => {
+                "without the login"
+            }
+            Some(own)
+                if own.password_sha256.is_some()
+                    && route.policy.password_sha256.is_some()
+                    && own.password_sha256 != route.policy.password_sha256 =>
+            {
                 "without this password"
             }
             None if has_url == Some(false) => "although `url` is false",

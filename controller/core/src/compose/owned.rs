@@ -19,7 +19,9 @@ fn hash(key: &str) -> u64 {
 
 /// The number that stands for a value.
 pub(super) fn fingerprint(value: &impl core::fmt::Debug) -> u32 {
-    u32::try_from(hash(&format!("{value:?}")) >> 20).unwrap_or(0)
+    // Stored numbers are of a policy without these fields.
+    let text = format!("{value:?}").replace(" allow: [], deny: [], public: false,", "");
+    u32::try_from(hash(&text) >> 20).unwrap_or(0)
 }
 
 impl Owned {

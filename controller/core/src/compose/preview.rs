@@ -80,6 +80,7 @@ fn confine_service(service: &mut ComposeService, preview: &Preview) -> Vec<&'sta
         datastores: old.datastores.into_iter().map(single).collect(),
         url: has_domain.then_some(true).or(old.url),
         routes: Vec::new(),
+        visitors: old.visitors,
         processes: old.processes.into_iter().map(|(kind, process)| (kind, confine_process(process))).into_map(),
         autoscale: None,
         idle_s: None,

@@ -193,6 +193,7 @@ impl ServicePlan {
             managed: member.is_some_and(|member| member.database().is_some()),
             drift: Vec::new(),
             deletes: Vec::new(),
+            exposes: Vec::new(),
         };
         ServicePlan {
             change,
@@ -371,6 +372,11 @@ impl ServicePlan {
         }
         let mut wanted = items::wanted(&own.settings, &target.process_type, inputs.is_image())?;
         wanted.extend(inputs.standbys());
+        // A preview has the visitors of the service that it is a copy of.
+        if inputs.member().and_then(|member| member.app.preview.as_ref()).is_some_and(|preview| preview.model.is_some())
+        {
+            wanted.retain(|item| !matches!(item, Item::Audience(_)));
+        }
         if wanted.iter().any(|item| matches!(item, Item::Route(route) if route.domain.is_empty() && route.port == 0))
             && !addresses.contains(&Address::Url)
         {

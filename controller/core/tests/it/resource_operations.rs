@@ -10,7 +10,13 @@ use controller_core::resource_operation::{
 use stdx::Rng;
 use types::resource_operation::{OperationPhase, ResourceAction};
 
-const ACTIONS: [ResourceAction; 3] = [ResourceAction::Add, ResourceAction::Rotate, ResourceAction::Remove];
+const ACTIONS: [ResourceAction; 5] = [
+    ResourceAction::Add,
+    ResourceAction::Rotate,
+    ResourceAction::Remove,
+    ResourceAction::Attach,
+    ResourceAction::Detach,
+];
 const TICK: Duration = Duration::from_secs(20);
 const TICKS_MAX: u32 = 2_000;
 
@@ -56,7 +62,11 @@ impl Sim {
     fn new(seed: u64, action: ResourceAction, decide: Decide) -> Sim {
         let mut rng = Rng::new(seed);
         let is_add = action == ResourceAction::Add;
-        let app = App { release: (!is_add).then_some(1), deploying: None, deployments_started: 0 };
+        let app = App {
+            release: (!is_add && action != ResourceAction::Attach).then_some(1),
+            deploying: None,
+            deployments_started: 0,
+        };
         let count = if action == ResourceAction::Rotate { 1 + rng.index(3) } else { 1 };
         Sim {
             flakiness: [0, 0, 30, 100][rng.index(4)],
@@ -80,9 +90,9 @@ impl Sim {
 
     fn desired(&self) -> Credentials {
         match self.action {
-            ResourceAction::Add => Some(1),
+            ResourceAction::Add | ResourceAction::Attach => Some(1),
             ResourceAction::Rotate => Some(2),
-            ResourceAction::Remove => None,
+            ResourceAction::Remove | ResourceAction::Detach => None,
         }
     }
 
@@ -183,7 +193,7 @@ impl Sim {
             }
             Step::Undo(_) => self.undo(),
             Step::Fail(_) => self.fail(),
-            Step::Finish => self.finish(),
+            Step::Finish | Step::Detach => self.finish(),
             Step::Wait | Step::Done => {}
         }
     }
@@ -236,6 +246,9 @@ impl Sim {
             (ResourceAction::Rotate, false) => self.resource == Presence::Present,
             (ResourceAction::Remove, true) => are_updated && is_gone && self.valid.is_empty(),
             (ResourceAction::Remove, false) => are_updated == is_gone,
+            (ResourceAction::Attach | ResourceAction::Detach, is_complete) => {
+                are_updated == is_complete && self.resource == Presence::Present && self.valid == [1].into()
+            }
         };
         let state = (self.action, self.phase, self.resource, &self.valid, &self.apps);
         if is_right { Ok(()) } else { Err(format!("ended half way: {state:?}")) }
@@ -275,7 +288,8 @@ fn sim_resource_operation_crashes_at_every_step() {
         crashes.extend(sim.crashes);
     }
     let provider = ["Provision", "IssueCredentials", "RevokeCredentials", "Delete"];
-    let store = ["BeginDeploying", "Deploy", "SaveCredentials", "MarkForDeletion", "Undo", "Fail", "Finish", "Wait"];
+    let store =
+        ["BeginDeploying", "Deploy", "SaveCredentials", "MarkForDeletion", "Detach", "Undo", "Fail", "Finish", "Wait"];
     let before = provider.iter().chain(&store).map(|step| ((*step).to_owned(), false));
     assert_eq!(crashes, before.chain(provider.map(|step| (step.to_owned(), true))).collect());
     assert_eq!(outcomes.len(), 2 * ACTIONS.len(), "{outcomes:?}");

@@ -1,7 +1,10 @@
 //! Decisions about imports: valid requests, service names, repeated requests and warnings.
 
+use api::controller::NewRoute;
 use api::controller::{ImportPart, ImportRecord, ImportRun, ImportState, ImportWarning, Imported, NewImport};
+use types::audience::Audience;
 use types::compose::META_SERVICE;
+use types::route::Policy;
 use types::{ApiError, AppId, AppName, Code, ServiceName};
 
 use crate::changes::container::META_PREFIX;
@@ -103,6 +106,22 @@ pub(crate) fn warning(part: ImportPart, name: &str, error: ApiError) -> Result<I
         text.char_indices().take_while(fits).map(|(_, character)| character).collect()
     };
     Ok(ImportWarning { part, name: cut(name), reason: cut(&error.to_string()) })
+}
+
+/// Whether a route refuses strangers by its own policy.
+pub(crate) fn is_guarded(route: &NewRoute) -> bool {
+    route.policy.as_ref().is_some_and(|policy| !policy.public && Audience::of_policy(policy).is_private())
+}
+
+/// The settings of the copy's own URL. If the original had none, it gets the guards of one of the original's domains.
+pub(crate) fn own_route(new: &NewImport) -> Option<NewRoute> {
+    if new.default_route.is_some() {
+        return new.default_route.clone();
+    }
+    let guarded = new.routes.iter().find(|route| route.path.len() <= 1 && is_guarded(route) && route.kind != "tcp")?;
+    let policy = guarded.policy.as_ref()?;
+    let policy = Audience::of_policy(policy).into_policy(Policy { https_only: policy.https_only, ..Policy::default() });
+    Some(NewRoute { policy: Some(policy), ..NewRoute::default() })
 }
 
 #[cfg(test)]

@@ -4,16 +4,22 @@ use api::certificates::CERTIFICATES;
 use api::controller::NewRoute;
 use api::objects::{PREVIEW_CERTIFICATES_SETTING, SETTINGS, Setting};
 use controller_core::preview::{CERTIFICATES_PER_WEEK_MAX, take_certificate};
+use rpc_server::serve::Call;
 use types::access::Guarded as _;
 use types::app::App;
+use types::audience::{Admission, Audience};
+use types::compose::{META_SERVICE, home_of};
 use types::preview::{Preview, PreviewSettings};
+use types::ranges::Ranges;
 use types::route::{ANY_HOST, Policy, Route, RouteKind};
 use types::{ApiError, Fault};
 
 use crate::records::change::Change;
 use crate::records::jobs::template::service_name;
+use crate::records::lookup::find_app_by_id;
 use crate::records::routes::{self, acme};
 use crate::records::state::Controller;
+use crate::records::{previews, protection};
 
 /// The domain below which an app's previews are.
 pub(crate) fn zone(controller: &Controller, parent: &App, settings: &PreviewSettings) -> Result<String, ApiError> {
@@ -61,7 +67,14 @@ pub(super) fn draft(
     let model = parents.iter().find(|route| Some(&route.service) == service_name(parent, "web").as_ref());
     let policy = model.map(|route| route.policy.clone()).unwrap_or_default();
     // Request headers may hold secrets.
-    route.policy = Policy { weights: [].into(), maintenance: false, request_headers: [].into(), ..policy };
+    route.policy = Policy {
+        weights: [].into(),
+        maintenance: false,
+        request_headers: [].into(),
+        public: false,
+        allow: Ranges::NONE,
+        ..policy
+    };
     hide_from_robots(&mut route.policy);
 
     let now = os::clock::wall();
@@ -100,7 +113,10 @@ pub(crate) fn with_access(
     parent: &App,
     settings: &PreviewSettings,
 ) -> Result<Route, ApiError> {
-    (route.policy.password_sha256, route.policy.login) = access(controller, parent, settings)?;
+    let guards = access(controller, parent, settings)?;
+    route.policy.password_sha256 = None;
+    route.policy.login = false;
+    add_guards(&mut route.policy, guards);
     if !route.policy.login {
         route.policy.login_exempt.clear();
     }
@@ -120,10 +136,7 @@ pub(crate) fn protect(controller: &Controller, app: &App, new: &NewRoute) -> Res
     if let Some(preview) = app.preview.as_ref().filter(|_| new.kind != "tcp") {
         let policy = new.policy.get_or_insert_default();
         hide_from_robots(policy);
-        let parent = controller.app(preview.parent.as_str())?.value;
-        let (password, login) = access(controller, &parent, &preview.settings)?;
-        policy.password_sha256 = policy.password_sha256.take().or(password);
-        policy.login |= login;
+        add_guards(policy, access(controller, &model(controller, preview)?, &preview.settings)?);
     }
     Ok(new)
 }
@@ -138,10 +151,20 @@ pub(crate) fn check_closed(controller: &Controller, app: &App, route: &Route) ->
     if route.kind == RouteKind::Tcp {
         return refuse("cannot have a TCP route", "its URL reaches it over HTTP");
     }
-    let (parent, policy) = (controller.app(preview.parent.as_str())?.value, &route.policy);
-    let (password, login) = access(controller, &parent, &preview.settings)?;
-    if (login && !policy.login) || (password.is_some() && policy.password_sha256.is_none()) {
-        return refuse("keeps its login and its password", "an admin of the parent can change `slipway previews on`");
+    let (parent, policy) = (model(controller, preview)?, &route.policy);
+    let mut required = Route { policy: Policy::default(), ..route.clone() };
+    add_guards(&mut required.policy, access(controller, &parent, &preview.settings)?);
+    let required = Admission::of(&required, &app.visitors).visitors;
+    let wanted = Audience { login_exempt: Vec::new(), ..Admission::of(route, &app.visitors).visitors };
+    let login = required.login;
+    if policy.public
+        || !required.lost_in(&wanted).is_empty()
+        || (required.password_sha256.is_some() && wanted.password_sha256.is_none())
+    {
+        return refuse(
+            "keeps its login and its password, and its lists of addresses",
+            "an admin of the parent can change `slipway previews on`",
+        );
     }
     // The preview's own routes count, since the parent may have dropped a path that they have inherited.
     let known = [routes::of_app(&controller.store, &parent)?, routes::of_app(&controller.store, app)?].concat();
@@ -152,13 +175,84 @@ pub(crate) fn check_closed(controller: &Controller, app: &App, route: &Route) ->
     }
 }
 
-/// The password and the login of these settings, or else those that the parent requires.
-fn access(
+/// The app that a service's route and caches follow.
+pub(crate) fn model(controller: &Controller, preview: &Preview) -> Result<App, ApiError> {
+    let model = preview.model.as_ref().map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
+    Ok(model.map_or_else(|| controller.app(preview.parent.as_str()), Ok)?.value)
+}
+
+/// Refuse the role `app-preview` a host name other than its preview's, which production may want later.
+pub(crate) fn check_name(controller: &Controller, call: &Call, app: &App, route: &Route) -> Result<(), ApiError> {
+    let Some(Preview { host, is_restricted: true, .. }) = app.preview.as_deref() else { return Ok(()) };
+    let is_own = route.domain == *host || route.domain.ends_with(&format!(".{host}"));
+    if is_own || previews::may_deploy_parent(&call.by().grant, app) || !protection::is_strict(&controller.store)? {
+        return Ok(());
+    }
+    let error = Fault::RoleTooSmall.error(format!("the role app-preview cannot take the domain {}", route.domain));
+    Err(error.hint(format!("its preview can have paths of {host}, and names below that")))
+}
+
+/// The guards that a preview's routes have besides its app's: those of these settings, or else those of the parent's routes, or else
+/// those of a private app whose data it may serve.
+pub(crate) fn access(controller: &Controller, parent: &App, settings: &PreviewSettings) -> Result<Audience, ApiError> {
+    let own =
+        Audience { login: settings.login, password_sha256: settings.password_sha256.clone(), ..Audience::default() };
+    let guards = with_routes(controller, parent, own)?;
+    if guards.is_private() || parent.visitors.is_private() {
+        return Ok(guards);
+    }
+    for app in originals(controller, parent, settings)? {
+        if crate::records::audience::is_private(&controller.store, &app)? {
+            return with_routes(controller, &app, app.visitors.clone());
+        }
+    }
+    Ok(guards)
+}
+
+/// The other apps of which a preview of `model` may be a copy. A service that only its branch has can be any, under a new name.
+pub(crate) fn originals(
     controller: &Controller,
-    parent: &App,
+    model: &App,
     settings: &PreviewSettings,
-) -> Result<(Option<String>, bool), ApiError> {
-    let routes = routes::of_app(&controller.store, parent)?;
-    let password = routes.iter().find_map(|route| route.policy.password_sha256.clone());
-    Ok((settings.password_sha256.clone().or(password), settings.login || routes.iter().any(|route| route.policy.login)))
+) -> Result<Vec<App>, ApiError> {
+    let mut found = protection::find(&controller.store, settings.source.as_slice())?;
+    for project in Vec::from_iter(found.iter().chain([model]).filter_map(home_of).cloned()) {
+        let is_like =
+            |app: &App| home_of(model).is_some() || app.meta.get(META_SERVICE) == model.meta.get(META_SERVICE);
+        found.extend(crate::records::apps::of_project(&controller.store, &project)?.into_iter().filter(is_like));
+    }
+    found.retain(|app| app.id != model.id);
+    Ok(found)
+}
+
+fn with_routes(controller: &Controller, parent: &App, mut guards: Audience) -> Result<Audience, ApiError> {
+    for route in routes::of_app(&controller.store, parent)? {
+        // An exception for a webhook or a partner says nothing about who may see a preview.
+        if route.kind == RouteKind::Tcp || route.policy.public {
+            continue;
+        }
+        guards.login |= route.policy.login;
+        if guards.deny.is_empty() && route.path == "/" {
+            guards.deny = route.policy.deny;
+        }
+        if parent.visitors.password_sha256.is_none() {
+            guards.password_sha256 = guards.password_sha256.or(route.policy.password_sha256);
+        }
+        if parent.visitors.allow.is_empty() && guards.allow.is_empty() {
+            guards.allow = route.policy.allow;
+        }
+    }
+    Ok(guards)
+}
+
+/// Give a policy those of these guards that it lacks.
+pub(crate) fn add_guards(policy: &mut Policy, guards: Audience) {
+    policy.login |= guards.login;
+    policy.password_sha256 = policy.password_sha256.take().or(guards.password_sha256);
+    if policy.allow.is_empty() {
+        policy.allow = guards.allow;
+    }
+    if policy.deny.is_empty() {
+        policy.deny = guards.deny;
+    }
 }

@@ -7,11 +7,10 @@ use types::preview::Preview;
 use types::route::Route;
 use types::{ApiError, AppId};
 
-use super::route;
+use super::route::{self, model};
 use crate::records::apps::{self, names, services};
 use crate::records::change::{By, Change};
 use crate::records::jobs::template::service_name;
-use crate::records::lookup::find_app_by_id;
 use crate::records::previews;
 use crate::records::state::Controller;
 
@@ -37,16 +36,11 @@ fn draft(controller: &Controller, group: &AppId, service: &str) -> Result<App, A
         meta: compose::membership(group.name.as_str(), service, &name),
         deploy_timeout: Item::DEPLOY_TIMEOUT_S,
         rollout: compose::rollout(),
+        visitors: model.as_ref().map(|model| model.visitors.clone()).unwrap_or_default(),
         tags: model.map(|model| model.tags).unwrap_or_default(),
         ..apps::blank(AppId::parse(&os::entropy::uuid()).expect("a UUID is an id"), name)
     };
     Ok(previews::with(app, own))
-}
-
-/// The app that a service's route and caches follow.
-fn model(controller: &Controller, preview: &Preview) -> Result<App, ApiError> {
-    let model = preview.model.as_ref().map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
-    Ok(model.map_or_else(|| controller.app(preview.parent.as_str()), Ok)?.value)
 }
 
 /// Create the app of a service, without a route.

@@ -31,9 +31,11 @@ fn is_admitted(controller: &Controller, call: &Call, name: &str) -> Result<bool,
     for domain in [name.clone()].into_iter().chain(wildcards) {
         let found = routes::of_domain(&controller.store, &domain)?;
         if !found.is_empty() {
-            let mut apps =
-                found.iter().filter(|route| route.policy.login).filter_map(|route| routes::owner(controller, route));
-            return Ok(apps.any(|app| call.by().grant.allows(Role::AppRead, &app)));
+            let mut owned = found.iter().filter_map(|route| Some((route, routes::owner(controller, route)?)));
+            return Ok(owned.any(|(route, app)| {
+                types::audience::Admission::of(route, &app.visitors).visitors.login
+                    && call.by().grant.allows(Role::AppRead, &app)
+            }));
         }
     }
     Ok(false)

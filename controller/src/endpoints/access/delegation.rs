@@ -12,6 +12,7 @@ use types::access::{Grant, Guarded as _, Ownership, Principal, Role};
 use types::{ApiError, Fault};
 
 use crate::limits::TOKEN_LASTS_MAX;
+use crate::records::change::author::first_user;
 use crate::records::index::Lookup;
 use crate::records::lookup::find_app_by_id;
 use crate::records::permissions;
@@ -82,12 +83,6 @@ pub(super) fn creator(store: &StoreClient, by: &Principal) -> Result<String, Api
         Some(user) => format!("{} (from user {user})", by.name),
         None => by.name.clone(),
     })
-}
-
-/// The user in a `created_by`.
-pub(super) fn first_user(created_by: &str) -> Option<&str> {
-    let rest = created_by.strip_prefix("user ").or_else(|| Some(created_by.split_once(" (from user ")?.1))?;
-    rest.split([' ', ')']).next()
 }
 
 /// The expiry time of a new token or key with this lifetime in seconds, if any. It cannot outlast the caller's own credential.

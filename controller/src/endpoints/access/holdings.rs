@@ -2,10 +2,11 @@
 //!
 //! A credential without an owner is known only by the name of its creator, as are all that earlier versions stored.
 
+use api::controller::Authored;
 use api::controller::Holdings;
 use api::dashboard::{SESSIONS, SessionParent};
 use api::indexes::{KEYS_BY_HOLDER, TOKENS_BY_HOLDER};
-use api::objects::{CONNECTIONS, SINKS, SSH_KEYS, TOKEN_NAMES, TOKENS, TokenRecord};
+use api::objects::{SSH_KEYS, TOKEN_NAMES, TOKENS, TokenRecord};
 use api::users::{TRACES, Trace, USERS, UserRecord};
 use rpc_server::serve::Call;
 use store_client::StoreClient;
@@ -15,10 +16,11 @@ use types::{ApiError, Code};
 
 use super::delegation::Reach;
 use crate::changes::credentials::{name_key, put_key, put_token, remove_key, remove_token};
+use crate::records::change::author;
 use crate::records::change::{Change, json};
 use crate::records::credentials::owned_by;
-use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
+use crate::records::traces::{self, Location};
 
 /// A caller that may have created credentials.
 struct Creator {
@@ -54,7 +56,7 @@ fn descend(
         is_owned(ownership) || (ownership.user_id.is_none() && creators.iter().any(|one| one.has_made(by, at)))
     };
     let is_of_service = |ownership: &Ownership, by: &str| {
-        ownership.user_id.is_none() && user.is_some() && super::delegation::first_user(by) == user
+        ownership.user_id.is_none() && user.is_some() && author::first_user(by) == user
     };
     // Oldest first, so that a token comes before those that it has made.
     for token in rows.map(|row| row.value.token).filter(|token| reach.has(&token.grant, &token.ownership)) {
@@ -92,7 +94,7 @@ pub(super) fn of_token(store: &StoreClient, reach: &Reach<'_>, token: &Token) ->
     let mut found =
         descend(store, reach, creators, |ownership| ownership.parent_token.as_ref() == Some(&token.id), None)?;
     found.tokens.retain(|other| other.id != token.id);
-    found.traces = traces(store, found.tokens.iter().chain([token]).map(|token| token.id.as_str()))?;
+    (found.traces, found.objects) = traces(store, found.tokens.iter().chain([token]).map(|token| token.id.as_str()))?;
     Ok(found)
 }
 
@@ -114,7 +116,10 @@ pub(super) fn of_user(store: &StoreClient, reach: &Reach<'_>, user: &UserRecord)
         };
         found.sessions.extend((is_theirs && now_ms < record.expires_ms).then_some(record.session));
     }
-    found.traces = traces(store, found.tokens.iter().map(|token| token.id.as_str()).chain([user.id.as_str()]))?;
+    let own = || found.tokens.iter().map(|token| token.id.as_str()).chain(traces::ids_of(user));
+    let read = traces(store, own())?.0;
+    found.objects = traces(store, own().chain(found.service_tokens.iter().map(|token| token.id.as_str())))?.1;
+    found.traces = read;
     Ok(found)
 }
 
@@ -128,31 +133,42 @@ pub(super) fn invited_by(store: &StoreClient, user: &UserRecord) -> Result<Vec<U
     Ok(USERS.select(store, |row| Some(row.value).filter(is_theirs))?)
 }
 
-/// The traces of these users and tokens whose objects still exist.
-fn traces<'a>(store: &StoreClient, holders: impl Iterator<Item = &'a str>) -> Result<Vec<Trace>, ApiError> {
+/// Give a user the traces of the tokens that end with them, since a token's own are deleted with it.
+pub(super) fn keep_traces(store: &StoreClient, user: &UserRecord, holdings: &Holdings) -> Result<(), ApiError> {
+    for token in &holdings.tokens {
+        for row in TRACES.list(store, &[token.id.as_str()])?.0 {
+            store.txn(
+                author::put(store_client::Txn::new(), user.id.as_str(), &row.value),
+                store_client::Repeat::Harmless,
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// The traces of these users and tokens that released clients know, and all of their objects that still exist.
+fn traces<'a>(
+    store: &StoreClient,
+    holders: impl Iterator<Item = &'a str>,
+) -> Result<(Vec<Trace>, Vec<Authored>), ApiError> {
     let mut found = Vec::new();
+    let mut objects = std::collections::BTreeSet::new();
     for holder in holders {
         for trace in TRACES.list(store, &[holder])?.0.into_iter().map(|row| row.value) {
-            let app = trace.app.as_ref().map(|id| find_app_by_id(store, id)).transpose()?.flatten();
-            let object = [trace.object.as_str()];
-            let exists = match trace.kind.as_str() {
-                "sink" => SINKS.get(store, &object)?.is_some(),
-                "connection" => CONNECTIONS.get(store, &object)?.is_some(),
-                "alert_destination" => {
-                    let by_id = &api::indexes::DESTINATIONS_BY_ID;
-                    !crate::records::index::rows(store, &api::alerts::DESTINATIONS, by_id, &trace.object)?.is_empty()
-                }
-                _ => true,
-            };
-            if exists && app.is_some() == trace.app.is_some() {
-                found.push(Trace { app_name: app.map(|row| row.value.name), ..trace });
+            let Some(place) = Location::of(store, trace.app.as_ref())? else { continue };
+            let object = place.find(store, &trace)?;
+            if trace.kind == "secret"
+                || (object.is_some() && matches!(trace.kind.as_str(), "sink" | "connection" | "alert_destination"))
+            {
+                found.push(Trace { app_name: place.app.map(|app| app.name), ..trace });
             }
+            objects.extend(object);
         }
     }
     let key = |trace: &Trace| (trace.kind.clone(), trace.app_name.clone(), trace.object.clone());
     found.sort_by_key(|trace| (key(trace), std::cmp::Reverse(trace.at.clone())));
     found.dedup_by_key(|trace| key(trace));
-    Ok(found)
+    Ok((found, Vec::from_iter(objects)))
 }
 
 /// Remove the tokens, keys and sessions of some holdings, newest first. Each has a transaction, and may be gone already.

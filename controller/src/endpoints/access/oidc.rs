@@ -38,7 +38,6 @@ use crate::limits::{LAPSE_DAYS_MAX, OIDC_REQUESTS_MAX, OIDC_RULES_MAX};
 use crate::records::change::{Change, json};
 use crate::records::dashboard::{self, secure_host};
 use crate::records::lookup::find_app_by_id;
-use crate::records::protection;
 use crate::records::state::Controller;
 use crate::records::users::{self, rules, scopes};
 use crate::records::{audit, credentials, secrets};
@@ -208,8 +207,8 @@ fn redeem(
         .or_else(|error| if error.message.contains(": invalid_client") { attempt(!in_form) } else { Err(error) })
 }
 
-/// `POST /sign-in/oidc`
-pub(crate) fn finish(controller: &Controller, call: &Call, request: &OidcSignIn) -> Result<CreatedSession, ApiError> {
+/// The settings, and the provider's claims about the account behind an authorization code.
+fn identify(controller: &Controller, request: &OidcSignIn) -> Result<(OidcRecord, Claims), ApiError> {
     let record = opened(controller, for_sign_in(controller, &request.redirect_uri)?)?;
     let settings = &record.settings;
     let provider = discover(controller, &record)?;
@@ -227,9 +226,47 @@ pub(crate) fn finish(controller: &Controller, call: &Call, request: &OidcSignIn)
             Err(error) => log::warn!(error:% = error; "failed to get the user info"),
         }
     }
+    Ok((record, claims))
+}
+
+/// `POST /identity`
+pub(crate) fn link(controller: &Controller, call: &Call, request: &OidcSignIn) -> Result<(), ApiError> {
     let store = &controller.store;
-    let identity = claims.identity(settings, os::clock::wall().unix_millis());
-    let enrol = || enrolment::enrol(store, &record, &claims, &identity);
+    // An account that was linked by its address must not vouch for itself.
+    let session = super::bearer::secret_of(call)
+        .map(|secret| crate::records::sessions::find(store, &secret))
+        .transpose()?
+        .flatten();
+    if !session.is_some_and(|session| matches!(session.parent, SessionParent::Passkey(_))) {
+        let error = ApiError::new(
+            Code::PreconditionFailed,
+            "only a browser that was signed in with a passkey can link an account",
+        );
+        return Err(error.hint("without a passkey, use the link of `slipway user invite NAME`"));
+    }
+    let (record, claims) = identify(controller, request)?;
+    let identity = claims.identity(&record.settings, os::clock::wall().unix_millis());
+    let change = || {
+        let old = super::sessions::person(store, call)?;
+        let change = users::put(Change::new(), Some(&old), &enrolment::link(store, old.clone(), &identity)?);
+        Ok((change.described(format!("linked {} while signed in", enrolment::account(&identity))), ()))
+    };
+    controller.writer.commit(call, change).map(drop)
+}
+
+/// `POST /sign-in/oidc`
+pub(crate) fn finish(controller: &Controller, call: &Call, request: &OidcSignIn) -> Result<CreatedSession, ApiError> {
+    let store = &controller.store;
+    let (record, claims) = identify(controller, request)?;
+    let identity = claims.identity(&record.settings, os::clock::wall().unix_millis());
+    let enrol = || match &request.invitation {
+        Some(code) => {
+            let old = users::invited(store, &code.0)?;
+            let user = enrolment::link(store, api::users::UserRecord { invitation: None, ..old.clone() }, &identity)?;
+            Ok((Some(old), user))
+        }
+        None => enrolment::enrol(store, &record, &claims, &identity),
+    };
     let admitted = enrol().and_then(|(_, user)| Ok((credentials::person(store, &user, None)?, user)));
     let (user, drafted) = admitted.inspect_err(|error| {
         if error.code == Code::Forbidden {
@@ -247,11 +284,12 @@ pub(crate) fn finish(controller: &Controller, call: &Call, request: &OidcSignIn)
         }
         user.id = drafted.id.clone();
         let change = users::put(Change::new(), old.as_ref(), &user);
-        if old.is_some_and(|old| enrolment::links(&old, &identity)) {
-            let account = format!("the account {} at {}", identity.subject, identity.issuer);
-            return Ok(change.described(format!("linked {account} through an open invitation, and signed in")));
-        }
-        Ok(change)
+        let account = enrolment::account(&identity);
+        Ok(match (&request.invitation, old) {
+            (Some(_), _) => change.described(format!("linked {account} through an invitation, and signed in")),
+            (None, None) => change.detailed(format!("joined as a new user with {account}")),
+            (None, Some(_)) => change,
+        })
     })
 }
 
@@ -285,7 +323,7 @@ fn without_secret(record: &OidcRecord) -> OidcSettings {
     OidcSettings { client_secret: Confidential::default(), ..record.settings.clone() }
 }
 
-fn validate(settings: &OidcSettings) -> Result<(), ApiError> {
+pub(crate) fn validate(settings: &OidcSettings) -> Result<(), ApiError> {
     if secure_host(&settings.issuer).is_none() || settings.issuer.contains(['?', '#']) {
         return Err(ApiError::invalid("issuer", "must be an https:// URL without a query"));
     }
@@ -314,12 +352,6 @@ fn validate(settings: &OidcSettings) -> Result<(), ApiError> {
 pub(crate) fn set(controller: &Controller, call: &Call, settings: OidcSettings) -> Result<OidcStatus, ApiError> {
     validate(&settings)?;
     delegation::check_lasting(call.by())?;
-    let shown = json(&OidcSettings { client_secret: Confidential::default(), ca: String::new(), ..settings.clone() });
-    protection::check_cluster(
-        controller,
-        call.by(),
-        &format!("let people sign in through {}: {shown}", settings.issuer),
-    )?;
     let grants = settings.rules.iter().map(|rule| grant(controller, call, rule)).collect::<Result<_, _>>()?;
     let revocations = users::oidc(&controller.store)?.map_or(0, |old| old.revocations + 1);
     let record = OidcRecord { id: os::entropy::uuid(), settings, grants, revocations };
@@ -340,42 +372,48 @@ fn grant(controller: &Controller, call: &Call, rule: &OidcRule) -> Result<Grant,
     Ok(Grant::union(parts))
 }
 
+fn words(rule: &OidcRule) -> String {
+    let apps = if rule.apps.is_empty() { "all apps".to_owned() } else { rule.apps.join(", ") };
+    format!("{} gets {} for {apps}", rule.users, rule.role)
+}
+
+/// The settings after a change of their rules.
+pub(crate) fn with_rule(controller: &Controller, call: &Call, change: &OidcRuleChange) -> Result<OidcRecord, ApiError> {
+    let off = || {
+        ApiError::new(Code::NotFound, "OpenID Connect is off").hint("`slipway dashboard oidc` shows how to set it up")
+    };
+    let mut record = with_present_names(controller)?.ok_or_else(off)?;
+    let mut all = Vec::from_iter(record.settings.rules.drain(..).zip(record.grants.drain(..)));
+    let count = all.len();
+    all.retain(|(rule, _)| match change {
+        OidcRuleChange::Add(new) => (&rule.users, &rule.apps) != (&new.users, &new.apps),
+        OidcRuleChange::Remove(users) => rule.users != *users,
+    });
+    record.revocations += u64::from(all.len() < count);
+    match change {
+        OidcRuleChange::Add(rule) => {
+            delegation::check_lasting(call.by())?;
+            all.push((rule.clone(), grant(controller, call, rule)?));
+        }
+        OidcRuleChange::Remove(users) if all.len() == count => {
+            return Err(ApiError::not_found("rule for", users).hint("`slipway dashboard oidc` lists the rules"));
+        }
+        OidcRuleChange::Remove(_) => {}
+    }
+    (record.settings.rules, record.grants) = all.into_iter().unzip();
+    validate(&record.settings)?;
+    Ok(record)
+}
+
 /// `PUT /oidc/rules`
 pub(crate) fn set_rule(controller: &Controller, call: &Call, change: &OidcRuleChange) -> Result<OidcStatus, ApiError> {
     controller.writer.commit(call, || {
-        let off = || {
-            ApiError::new(Code::NotFound, "OpenID Connect is off")
-                .hint("`slipway dashboard oidc` shows how to set it up")
+        let stored = put(&with_rule(controller, call, change)?);
+        let stored = match change {
+            OidcRuleChange::Add(rule) => stored.authored("oidc_rule", rule.users.clone(), None).detailed(words(rule)),
+            OidcRuleChange::Remove(users) => stored.detailed(format!("none for {users}")),
         };
-        let mut record = with_present_names(controller)?.ok_or_else(off)?;
-        let mut all = Vec::from_iter(record.settings.rules.drain(..).zip(record.grants.drain(..)));
-        let count = all.len();
-        all.retain(|(rule, _)| match change {
-            OidcRuleChange::Add(new) => (&rule.users, &rule.apps) != (&new.users, &new.apps),
-            OidcRuleChange::Remove(users) => rule.users != *users,
-        });
-        record.revocations += u64::from(all.len() < count);
-        match change {
-            OidcRuleChange::Add(rule) => {
-                delegation::check_lasting(call.by())?;
-                if rule.role >= types::access::Role::AppAdmin {
-                    let apps = if rule.apps.is_empty() { "all apps".to_owned() } else { rule.apps.join(", ") };
-                    protection::check_cluster(
-                        controller,
-                        call.by(),
-                        &format!("give {} the role {} for {apps}", rule.users, rule.role),
-                    )?;
-                }
-                all.push((rule.clone(), grant(controller, call, rule)?));
-            }
-            OidcRuleChange::Remove(users) if all.len() == count => {
-                return Err(ApiError::not_found("rule for", users).hint("`slipway dashboard oidc` lists the rules"));
-            }
-            OidcRuleChange::Remove(_) => {}
-        }
-        (record.settings.rules, record.grants) = all.into_iter().unzip();
-        validate(&record.settings)?;
-        Ok((put(&record), ()))
+        Ok((stored, ()))
     })?;
     status(controller)
 }
@@ -389,7 +427,15 @@ fn store(controller: &Controller, call: &Call, mut record: OidcRecord) -> Result
     secrets::seal_texts(controller, OIDC_OWNER, std::iter::once(&mut record.settings.client_secret.0))?;
     controller.writer.commit(call, || {
         etag::check(call, || status(controller))?;
-        Ok((put(&record), ()))
+        {
+            let old = users::oidc(&controller.store)?.map(|old| old.settings.rules).unwrap_or_default();
+            let mut change =
+                put(&record).detailed(record.settings.issuer.clone()).authored("oidc", String::new(), None);
+            for rule in record.settings.rules.iter().filter(|rule| !old.contains(rule)) {
+                change = change.authored("oidc_rule", rule.users.clone(), None).detailed(words(rule));
+            }
+            Ok((change, ()))
+        }
     })?;
     Ok(())
 }

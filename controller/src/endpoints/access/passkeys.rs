@@ -99,19 +99,6 @@ fn start_registration(party: &Passki, user: &UserRecord) -> passki::Result<(serd
     Ok((serde_json::json!(options), state))
 }
 
-/// The user whose unused invitation has this code.
-fn invited(store: &StoreClient, code: &str) -> Result<UserRecord, ApiError> {
-    let spent = || {
-        ApiError::new(Code::Unauthorized, "the invitation was already used, or has expired")
-            .hint("sign in with your passkey, or ask an admin for another: `slipway user invite NAME`")
-    };
-    let (id, secret) = code.split_once('_').ok_or_else(spent)?;
-    let user = users::get(store, &id.parse().map_err(|_| spent())?)
-        .map_err(|error| if error.code == Code::Unauthorized { spent() } else { error })?;
-    users::open_invitation(store, &user)?.filter(|own| own.proof == digest(secret)).ok_or_else(spent)?;
-    Ok(user)
-}
-
 /// `POST /sign-in/passkey/start`
 pub(super) fn start(controller: &Controller, request: &PasskeyStart) -> Result<PasskeyChallenge, ApiError> {
     let Some(code) = &request.invitation else {
@@ -122,7 +109,7 @@ pub(super) fn start(controller: &Controller, request: &PasskeyStart) -> Result<P
             Ok((serde_json::json!(options), Purpose::SignIn(state)))
         });
     };
-    let user = invited(&controller.store, &code.0)?;
+    let user = users::invited(&controller.store, &code.0)?;
     challenge(controller, &request.origin, |party| {
         start_registration(&party, &user).map(|(options, state)| (options, Purpose::Join(code.0.clone(), state)))
     })
@@ -173,7 +160,7 @@ fn verify(
         Purpose::SignIn(state) => state,
         Purpose::Add(..) => return Err(refused("its challenge is for another purpose")),
         Purpose::Join(code, state) => {
-            let old = invited(store, code)?;
+            let old = users::invited(store, code)?;
             let mut user = UserRecord { invitation: None, ..old.clone() };
             let id = register(ceremony, state, response, &mut user)?.id;
             return Ok((old, user, id));

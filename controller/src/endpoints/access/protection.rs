@@ -1,123 +1,84 @@
-//! The endpoints that protect apps and confirm requests, and the requests whose path alone shows that they need a confirmation.
+//! The endpoints that protect apps and confirm requests, and the review of all guards.
 
-use api::controller::{self as endpoints, Confirmation, Protection};
-use api::objects::CONFIRMATIONS;
-use http1::Method;
+use api::controller::{self as endpoints, AccessReview, Confirmation, Protection, Strictness};
+use api::objects::{CONFIRMATIONS, ROUTES};
+use api::router::VISITORS;
 use rpc_server::Service;
-use rpc_server::serve::{Call, match_path};
+use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use types::access::{Principal, Role};
 use types::app::App;
+use types::audience::Audience;
 use types::{ApiError, Code, Fault};
 
+use crate::endpoints::routes::audience;
 use crate::limits::CONFIRMATION_LASTS_MS;
 use crate::records::change::wording::APP;
-use crate::records::change::{self, Change, json, now_text};
+use crate::records::change::{Change, json, now_text};
 use crate::records::cluster::hosts;
 use crate::records::state::Controller;
-use crate::records::{apps, permissions, protection};
-
-/// The endpoints of an app that destroy data or a copy of it, each with the start of its action. `{}` is the volume.
-const OF_APP: [(&str, &str); 6] = [
-    ("APP_DELETE", "delete app"),
-    ("VOLUME_DELETE", "delete the volume {} of"),
-    ("SNAPSHOT_DELETE", "delete the snapshot {} of"),
-    ("VOLUME_DECOMMISSION", "decommission the volume {} of"),
-    ("STANDBY_DELETE", "remove the standby of the volume {} of"),
-    ("STANDBY_PROMOTE", "promote the standby of the volume {} of"),
-];
-
-/// The endpoints of the cluster that do, or that lead to root on a host or to a person's session.
-const OF_CLUSTER: [(&str, &str); 3] = [
-    ("BACKUPS_OFF", "turn scheduled backups off"),
-    ("INVITATION_CREATE", "invite a host, whose root controls the cluster"),
-    ("PROVIDER_DELETE", "remove the provider {}"),
-];
+use crate::records::users::sign_in;
+use crate::records::{apps, harms, permissions, protection};
 
 pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {
     service
         .on(&endpoints::PROTECTION_SET, |c, call, body| set(c, call, &body))
         .on(&endpoints::CONFIRMATION, |c, call, ()| find(c, call))
         .on(&endpoints::CONFIRM, |c, call, ()| confirm(c, call))
+        .on(&endpoints::ACCESS_REVIEW, |c, call, ()| review(c, call))
+        .on(&endpoints::STRICTNESS, |c, _, ()| Ok(Strictness { strict: protection::is_strict(&c.store)? }))
+        .on(&endpoints::STRICTNESS_SET, set_strictness)
 }
 
-fn action(table: &[(&str, &'static str)], call: &Call, params: &[String]) -> Option<String> {
-    let path = Vec::from_iter(call.path().split('/'));
-    let is_called = |entry: &&rpc::endpoint::Entry| {
-        entry.method.eq_ignore_ascii_case(call.method().as_str())
-            && match_path(&Vec::from_iter(entry.path.split('/')), &path).is_some()
-    };
-    let entries = endpoints::TABLE.iter().filter(|entry| table.iter().any(|(name, _)| *name == entry.name));
-    let name = entries.clone().find(is_called)?.name;
-    let action = table.iter().find(|(other, _)| *other == name)?.1.replace("{}", &params.join("@"));
-    let flags = [
-        ("purge", "for good, "),
-        ("accept_loss", "with the loss of its latest writes, "),
-        ("force", "with its resources, "),
-    ];
-    Some(
-        flags
-            .into_iter()
-            .filter(|(flag, _)| call.flag(flag))
-            .map(|(_, words)| words)
-            .chain([action.as_str()])
-            .collect(),
-    )
-}
-
-/// Check a request that its caller's role allows. `app` is the one that its path names.
-pub(super) fn check_path(
-    controller: &Controller,
-    by: &Principal,
-    call: &Call,
-    app: Option<&App>,
-) -> Result<(), ApiError> {
-    if by.origin.is_person || *call.method() == Method::Get {
-        return Ok(());
+fn review(controller: &Controller, call: &Call) -> Result<AccessReview, ApiError> {
+    let store = &controller.store;
+    let mut guarded = VISITORS.select(store, |row| row.id.parse().ok())?;
+    guarded.extend(ROUTES.select(store, |row| {
+        if Audience::of_policy(&row.value.policy).is_private() { row.value.app() } else { None }
+    })?);
+    let mut apps = Vec::new();
+    for app in protection::find(store, &Vec::from_iter(guarded.into_iter().into_set()))?
+        .iter()
+        .filter(|app| app.preview.is_none())
+    {
+        let warnings = audience::get(controller, &call.with_params(&[app.id.as_str()]))?.warnings;
+        apps.extend(warnings.iter().map(|warning| format!("{}: {warning}", app.name)));
     }
-    let Some(app) = app else {
-        return action(&OF_CLUSTER, call, &call.params)
-            .map_or(Ok(()), |action| protection::check_cluster(controller, by, &action));
-    };
-    if app.is_system() {
-        return protection::check_cluster(
-            controller,
-            by,
-            &format!("change the system app {}: {}", app.name, change::request(call)),
+    Ok(AccessReview { strict: protection::is_strict(store)?, apps, users: sign_in::doubts(controller)? })
+}
+
+fn set_strictness(controller: &Controller, call: &Call, wanted: Strictness) -> Result<Strictness, ApiError> {
+    controller.writer.commit(call, || {
+        let change = Change::new().compared(&protection::is_strict(&controller.store)?, &wanted.strict);
+        Ok((protection::set_strictness(change, &wanted), ()))
+    })?;
+    Ok(wanted)
+}
+
+/// The apps that are protected together with the one in the path. The caller must administer all of them.
+pub(crate) fn members(controller: &Controller, call: &Call) -> Result<Vec<App>, ApiError> {
+    let app = controller.app(call.param(0))?.value;
+    if app.preview.is_some() || app.is_system() || app.datastore().is_some() {
+        let error = Fault::Validation.error(format!("app {} is a preview or a part of the platform", app.name));
+        return Err(error.hint("protect the app that it belongs to"));
+    }
+    let members = protection::environment(&controller.store, &app)?;
+    if !members.iter().all(|member| call.by().grant.allows(Role::AppAdmin, member)) {
+        let text = format!(
+            "this affects all apps of the environment, and {} lacks the role app-admin for some",
+            call.by().name
         );
+        return Err(Fault::RoleTooSmall.error(text));
     }
-    let of_datastore = app.datastore().map(|_| format!("{} in the datastore", change::request(call)));
-    of_datastore
-        .or_else(|| action(&OF_APP, call, &call.params[1..]))
-        .map_or(Ok(()), |action| protection::check_app(controller, by, app, &action))
+    Ok(members)
 }
 
 fn set(controller: &Controller, call: &Call, wanted: &Protection) -> Result<Vec<App>, ApiError> {
-    let store = &controller.store;
-    let members = || {
-        let app = controller.app(call.param(0))?.value;
-        if app.preview.is_some() || app.is_system() || app.datastore().is_some() {
-            let error = Fault::Validation.error(format!("app {} is a preview or a part of the platform", app.name));
-            return Err(error.hint("protect the app that it belongs to"));
-        }
-        let members = protection::environment(store, &app)?;
-        match members.iter().all(|member| call.by().grant.allows(Role::AppAdmin, member)) {
-            true => Ok(members),
-            false => Err(Fault::RoleTooSmall.error(format!(
-                "this affects all apps of the environment, and {} lacks the role app-admin for some",
-                call.by().name
-            ))),
-        }
-    };
-    match wanted.protected {
-        true => hosts::need_users(store, "protected apps")?,
-        false => {
-            let members = members()?;
-            let names = Vec::from_iter(members.iter().map(|app| app.name.as_str())).join(", ");
-            protection::check(controller, call.by(), &members, &format!("lift the protection of {names}"))?;
-        }
+    if wanted.protected {
+        hosts::need_users(&controller.store, "protected apps")?;
     }
     // One protected app protects its environment, so the first transaction protects all, and only the last one lifts it.
-    for id in members()?.into_iter().map(|member| member.id) {
+    for id in members(controller, call)?.into_iter().map(|member| member.id) {
         controller.writer.commit(call, || {
             let old = controller.app(id.as_str())?.value;
             if old.protected == wanted.protected {
@@ -131,7 +92,7 @@ fn set(controller: &Controller, call: &Call, wanted: &Protection) -> Result<Vec<
             Ok((change.tell(Some(&id), "app", id.as_str(), json(&app)).described(action), ()))
         })?;
     }
-    members()
+    members(controller, call)
 }
 
 /// Whether a caller has the role to confirm. An app may be in the trash, and then only its id is known.
@@ -152,11 +113,7 @@ fn find(controller: &Controller, call: &Call) -> Result<Confirmation, ApiError> 
     };
     let row = CONFIRMATIONS.get(&controller.store, &[id])?.map(|row| row.value);
     let found = row.filter(|one| os::clock::wall().unix_millis() < one.expires_ms).ok_or_else(missing)?;
-    if id.starts_with(&protection::prefix(by)) || can_confirm(controller, by, &found)? {
-        Ok(found)
-    } else {
-        Err(missing())
-    }
+    if id.starts_with(&harms::prefix(by)) || can_confirm(controller, by, &found)? { Ok(found) } else { Err(missing()) }
 }
 
 fn confirm(controller: &Controller, call: &Call) -> Result<Confirmation, ApiError> {

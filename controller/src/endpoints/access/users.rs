@@ -1,13 +1,7 @@
-//! Invites, lists and removes users, and changes their roles.
+//! Lists and removes users, and changes their roles.
 
-use api::controller::{
-    self as endpoints, Assignment, CURRENT, Holdings, InvitationLink, NewUser, Restored, RoleChange, User, UserDetail,
-    UserInvitation,
-};
-use api::keyring::Confidential;
-use api::objects::PIN_SETTING;
-use api::users::{Binding, InvitationRecord, Scope, USERS, UserRecord};
-use os::clock::WallTime;
+use api::controller::{self as endpoints, Assignment, CURRENT, Holdings, RoleChange, User, UserDetail};
+use api::users::{Binding, Scope, UserRecord};
 use rpc_server::Service;
 use rpc_server::serve::Call;
 use store_client::StoreClient;
@@ -16,19 +10,19 @@ use types::{ApiError, Code, Fault};
 
 use super::delegation::{self, Reach};
 use super::{app_logins, devices, holdings, keys, passkeys, tokens};
-use crate::limits::{INVITATION_LASTS_MS, USER_NAME_CHARS_MAX, USER_ROLES_MAX};
+use crate::limits::USER_ROLES_MAX;
 use crate::records::change::{Change, now_text};
 use crate::records::cluster::hosts;
-use crate::records::ids::digest;
-use crate::records::protection;
+use crate::records::permissions;
 use crate::records::state::Controller;
+use crate::records::traces;
 use crate::records::users::{self, Access, scopes};
-use crate::records::{dashboard, permissions};
 
 pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {
     service
         .on(&endpoints::USERS, |c, call, ()| list(c, call))
-        .on(&endpoints::USER_INVITE, |c, call, body| invite(c, call, &body))
+        .on(&endpoints::USER_INVITE, |c, call, body| super::invitations::create(c, call, &body))
+        .on(&endpoints::USER_SIGN_IN_DELETE, |c, call, ()| remove_sign_in(c, call))
         .on(&endpoints::USER, |c, call, ()| detail(&c.store, call.by(), &find(&c.store, call)?))
         .on(&endpoints::USER_DELETE, |c, call, ()| remove(c, call))
         .on(&endpoints::USER_ROLE_SET, |c, call, body| set_role(c, call, &body))
@@ -48,7 +42,7 @@ fn missing(name: &str) -> ApiError {
 }
 
 /// The user that the path names, who may have been removed.
-fn named(store: &StoreClient, call: &Call) -> Result<UserRecord, ApiError> {
+pub(crate) fn named(store: &StoreClient, call: &Call) -> Result<UserRecord, ApiError> {
     match (call.param(0), &call.by().origin.ownership.user_id) {
         (CURRENT, Some(id)) => users::get(store, id),
         (CURRENT, None) => Err(ApiError::new(Code::NotFound, format!("{} belongs to no user", call.by().name))),
@@ -63,13 +57,13 @@ fn find(store: &StoreClient, call: &Call) -> Result<UserRecord, ApiError> {
     if is_own || by.grant.role == Role::ClusterAdmin { Ok(user) } else { Err(missing(call.param(0))) }
 }
 
-fn active(user: UserRecord) -> Result<UserRecord, ApiError> {
+pub(crate) fn active(user: UserRecord) -> Result<UserRecord, ApiError> {
     let error = ApiError::new(Code::NotFound, format!("user {} was removed", user.name));
     if user.removed_at.is_none() { Ok(user) } else { Err(error.hint("`slipway user invite NAME` lets them in again")) }
 }
 
 /// A user with the roles that the caller administers, and those for all apps.
-fn shown(store: &StoreClient, by: &Principal, user: &UserRecord) -> Result<User, ApiError> {
+pub(super) fn shown(store: &StoreClient, by: &Principal, user: &UserRecord) -> Result<User, ApiError> {
     let is_whole = by.grant.role == Role::ClusterAdmin || by.origin.ownership.user_id.as_ref() == Some(&user.id);
     let user = users::shown(store, user, |binding| {
         let grant = scopes::grant(store, binding)?;
@@ -84,12 +78,13 @@ fn detail(store: &StoreClient, by: &Principal, user: &UserRecord) -> Result<User
         holdings.invited = holdings::invited_by(store, user)?.into_iter().map(|other| other.name).collect();
     } else {
         holdings.traces.clear();
+        holdings.objects.clear();
     }
     Ok(UserDetail { user: shown(store, by, user)?, holdings })
 }
 
 fn list(controller: &Controller, call: &Call) -> Result<Vec<User>, ApiError> {
-    let mut all = USERS.select(&controller.store, |row| Some(row.value).filter(|user| user.removed_at.is_none()))?;
+    let mut all = users::active(&controller.store)?;
     all.sort_by_key(|user| user.name.to_ascii_lowercase());
     all.iter().map(|user| shown(&controller.store, call.by(), user)).collect()
 }
@@ -124,7 +119,7 @@ fn held_scope(store: &StoreClient, user: &UserRecord, text: Option<&str>) -> Res
 }
 
 /// A user after a change of their roles.
-fn with_role(
+pub(crate) fn with_role(
     controller: &Controller,
     by: &Principal,
     mut user: UserRecord,
@@ -152,14 +147,6 @@ fn with_role(
             let text = format!("{} cannot change the role {role} for {}", by.name, name.unwrap_or("all apps"));
             return Err(Fault::RoleTooSmall.error(text).hint("name apps that you administer with --for"));
         }
-        if change.role >= Some(Role::AppAdmin) {
-            // A token could otherwise make an admin of a user whose passkey it has created.
-            let action = format!("give {} the role {role} for {}", user.name, name.unwrap_or("all apps"));
-            match name {
-                Some(name) => protection::check(controller, by, &scopes::find(store, by, name)?.1, &action)?,
-                None => protection::check_cluster(controller, by, &action)?,
-            }
-        }
         user.revocations += u64::from(change.role < old);
         user.roles.extend(change.role.map(|role| Binding { role, scope }));
     }
@@ -171,7 +158,7 @@ fn with_role(
 }
 
 /// The present apps of some scopes.
-fn apps_in(store: &StoreClient, by: &Principal, scopes: &[String]) -> Vec<types::AppId> {
+pub(super) fn apps_in(store: &StoreClient, by: &Principal, scopes: &[String]) -> Vec<types::AppId> {
     let found = scopes.iter().filter_map(|name| scopes::find(store, by, name).ok());
     found.flat_map(|(_, apps)| apps).map(|app| app.id).collect()
 }
@@ -187,66 +174,44 @@ fn set_role(controller: &Controller, call: &Call, change: &RoleChange) -> Result
             None => format!("took the role for {scopes} from {}", user.name),
         };
         let apps = apps_in(store, call.by(), &change.apps);
-        Ok((users::put(Change::new(), Some(&old), &user).described(action).filed_under(apps), user))
+        Ok((
+            users::put(with_grants(Change::new(), Some(&old), &user), Some(&old), &user)
+                .described(action)
+                .filed_under(apps),
+            user,
+        ))
     })?;
     shown(store, call.by(), &user)
 }
 
-fn invite(controller: &Controller, call: &Call, new: &NewUser) -> Result<UserInvitation, ApiError> {
-    let (store, by) = (&controller.store, call.by());
-    if !users::is_name(&new.name) {
-        let rule = format!(
-            "must be an e-mail address, or another word of at most {USER_NAME_CHARS_MAX} letters, digits, -, _ and ."
-        );
-        return Err(ApiError::invalid("name", &rule));
-    }
-    if new.role.is_none() && !new.apps.is_empty() {
-        return Err(ApiError::invalid("role", "is required with apps"));
-    }
-    delegation::check_lasting(by)?;
-    hosts::need_users(store, "users")?;
-    let address = dashboard::address(controller)?;
-    let (secret, expires_ms) = (os::entropy::secret(), os::clock::wall().unix_millis() + INVITATION_LASTS_MS);
-    let (user, _) = controller.writer.commit(call, || {
-        let old = users::named(store, &new.name)?;
-        let kept = old.clone().filter(|old| old.removed_at.is_none());
-        let mut user = kept.map_or_else(|| users::blank(store, &new.name, &by.name), Ok)?;
-        // The link gives a passkey, also for the roles that the user has or that the provider may add.
-        if user.roles.iter().any(|binding| binding.role >= Role::AppAdmin) || users::oidc(store)?.is_some() {
-            protection::check_cluster(
-                controller,
-                by,
-                &format!("create a link with which anybody can sign in as {}", user.name),
-            )?;
-        }
-        if new.role.is_some() {
-            user = with_role(controller, by, user, &RoleChange { role: new.role, apps: new.apps.clone() })?;
-        }
-        let inviter = by.origin.ownership.user_id.clone();
-        user.invitation = Some(InvitationRecord { proof: digest(&secret), expires_ms, inviter });
-        let role = new.role.map(|role| format!(" with the role {role}")).unwrap_or_default();
-        let change = users::put(Change::new(), old.as_ref(), &user).filed_under(apps_in(store, by, &new.apps));
-        Ok((change.described(format!("invited {}{role}", user.name)), user))
-    })?;
-    let pin = controller.setting(PIN_SETTING)?;
-    let closed =
-        "the API is not open to other machines, so `slipway login` fails; `slipway user invite` on a host opens it";
-    let mut warning = dashboard::warning(controller, &address)?.or_else(|| pin.is_empty().then(|| closed.to_owned()));
-    if let (Some(identity), Some(_)) = (&user.identity, new.role) {
-        let linked = format!(
-            "warning: {} already signs in through {}, and that account has the role now, without the link; if it may be a stranger's, remove the user and invite them again",
-            user.name, identity.issuer
-        );
-        warning = Some(warning.map_or(linked.clone(), |other| format!("{linked}\n{other}")));
-    }
-    let link = InvitationLink {
-        origin: address.origin,
-        code: format!("{}_{secret}", user.id),
-        address: new.address.clone().unwrap_or(address.domain),
-        pin,
+/// Record the caller as the author of the roles that a user gains.
+pub(super) fn with_grants(change: Change, old: Option<&UserRecord>, user: &UserRecord) -> Change {
+    let gained = user.roles.iter().filter(|binding| old.is_none_or(|old| !old.roles.contains(binding)));
+    gained.fold(change, |change, binding| change.authored("grant", traces::of_grant(user, binding), None))
+}
+
+/// The user in the path before and after the removal of the way to sign in that it names, and that way in words.
+pub(crate) fn without_sign_in(store: &StoreClient, call: &Call) -> Result<(UserRecord, UserRecord, String), ApiError> {
+    let old = active(named(store, call)?)?;
+    let mut user = UserRecord { revocations: old.revocations + 1, ..old.clone() };
+    let way = match call.param(1) {
+        "provider" => user.identity.take().map(|identity| format!("the link to {}", identity.issuer)),
+        id => user.passkeys.extract_if(.., |own| own.passkey.id == id).next().map(|_| format!("the passkey {id}")),
     };
-    let expires_at = WallTime::from_unix_millis(expires_ms).to_string();
-    Ok(UserInvitation { user: shown(store, by, &user)?, url: Confidential(link.url()), expires_at, warning })
+    let missing = || {
+        ApiError::not_found("way to sign in", call.param(1))
+            .hint(format!("`slipway user show {}` lists them", old.name))
+    };
+    let way = way.ok_or_else(missing)?;
+    Ok((old, user, way))
+}
+
+fn remove_sign_in(controller: &Controller, call: &Call) -> Result<UserDetail, ApiError> {
+    let (user, _) = controller.writer.commit(call, || {
+        let (old, user, way) = without_sign_in(&controller.store, call)?;
+        Ok((users::put(Change::new(), Some(&old), &user).described(format!("removed {way} of {}", user.name)), user))
+    })?;
+    detail(&controller.store, call.by(), &user)
 }
 
 /// Remove a user. One transaction ends all of their access, since each credential is checked against its user. The others only
@@ -255,6 +220,7 @@ fn remove(controller: &Controller, call: &Call) -> Result<UserDetail, ApiError> 
     let store = &controller.store;
     let user = named(store, call)?;
     let mut detail = detail(store, call.by(), &user)?;
+    holdings::keep_traces(store, &user, &detail.holdings)?;
     // These have no owner yet, so they would go on working.
     let unowned = Holdings {
         tokens: detail.holdings.tokens.iter().filter(|token| token.ownership.user_id.is_none()).cloned().collect(),
@@ -268,6 +234,12 @@ fn remove(controller: &Controller, call: &Call) -> Result<UserDetail, ApiError> 
         let user = UserRecord { roles: Vec::new(), passkeys: Vec::new(), invitation: None, removed_at, ..old.clone() };
         Ok((users::put(Change::new(), Some(&old), &user), user))
     })?;
+    let call = &call.with_harms(Vec::new());
+    let running = super::running_work::stop(controller, call, &removed)?;
+    // Listed again, for what they have set up until the removal, and without the jobs that are stopping.
+    let objects = holdings::of_user(store, &Reach::of(store, call.by())?, &removed)?.objects;
+    detail.holdings.objects = [objects, running.objects].concat();
+    detail.holdings.stopped = running.stopped;
     holdings::revoke(controller, call, &detail.holdings)?;
     detail.user = shown(store, call.by(), &removed)?;
     Ok(detail)
@@ -314,22 +286,4 @@ fn assign(controller: &Controller, call: &Call, assignment: &Assignment) -> Resu
     }
     holdings::assign(controller, call, &user, &all)?;
     Ok(all)
-}
-
-/// Take a user of a backup, unless this cluster has one of that name.
-pub(crate) fn restore(controller: &Controller, call: &Call, user: &UserRecord) -> Result<Restored, ApiError> {
-    let store = &controller.store;
-    if !users::is_name(&user.name) {
-        return Err(ApiError::invalid("name", "cannot name a user"));
-    }
-    let (warning, _) = controller.writer.commit(call, || {
-        Ok(match users::named(store, &user.name)? {
-            Some(own) if own.id == user.id => (Change::new(), None),
-            Some(_) => {
-                (Change::new(), Some(format!("user {} was left out: this cluster has another of that name", user.name)))
-            }
-            None => (users::put(Change::new(), None, user), None),
-        })
-    })?;
-    Ok(Restored { warning })
 }

@@ -63,7 +63,13 @@ pub(crate) fn set(controller: &Controller, call: &Call, requested: &[AppName]) -
             }
             linked.insert(target.id);
         }
-        Ok((put(&app, &linked), (linked, hidden)))
+        let old = current(controller, call, &app)?.0;
+        let mut change =
+            put(&app, &linked).compared(&names(controller, &old, &hidden), &names(controller, &linked, &hidden));
+        for target in linked.difference(&old) {
+            change = change.authored("link", target.to_string(), Some(&app.id));
+        }
+        Ok((change, (linked, hidden)))
     })?;
     Ok(names(controller, &linked, &hidden))
 }

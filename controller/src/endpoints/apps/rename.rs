@@ -1,5 +1,6 @@
 //! Renames an app. Jobs, releases and services are tied to its id and its service prefix, so nothing restarts.
 
+use api::certificates::CERTIFICATES;
 use api::controller::AppRename;
 use api::objects::APP_NAMES;
 use rpc_server::serve::Call;
@@ -35,6 +36,7 @@ pub(crate) fn rename(controller: &Controller, call: &Call, request: &AppRename) 
         let service_prefix = Some(old.service_prefix().clone()).filter(|prefix| *prefix != name);
         let app = App { name: name.clone(), service_prefix, updated_at: Some(now_text()), ..old.clone() };
         let change = Change::new()
+            .described(format!("renamed {} to {name}", old.name))
             .with(|txn| apps::put(txn, &app).delete(&APP_NAMES.key(&[old.name.as_str()])))
             .with(|txn| APP_NAMES.put_in(txn, &[name.as_str()], &app.id))
             .tell(Some(&app.id), "app", app.id.as_str(), json(&app));
@@ -73,6 +75,13 @@ fn move_routes(
     let missing = own.iter().filter(|route| existing.iter().all(|other| other.path != route.path));
     let added = Vec::from_iter(missing.map(|route| routes::twin(route, to.clone())));
     change = added.iter().fold(change, |change, route| routes::put(change, app, route));
+    let certificate = CERTIFICATES.get(&controller.store, &[&from])?.map(|row| row.value);
+    if let Some(record) =
+        certificate.filter(|record| record.directory.is_none() && record.covers(&to, os::clock::wall()))
+        && added.iter().any(types::route::Route::owns_domain)
+    {
+        change = change.with(|txn| CERTIFICATES.put_in(txn, &[&to], &record));
+    }
     if keep {
         quota::check_totals(call, &Vec::from_iter(&routes::of_app(&controller.store, app)?), &added)?;
         return Ok(change);

@@ -48,7 +48,7 @@ pub(crate) fn get(controller: &Controller, call: &Call, exchange: &mut Exchange<
     // No secret leaves before the audit log records the caller.
     let revision = record(controller, call.into(), &backup)?;
     let mut out = Summed::<_, Sha512>::new(exchange.stream("application/tar"));
-    let written = write(controller, &backup, revision, BufWriter::with_capacity(CHUNK_BYTES, &mut out));
+    let written = write(controller, call, &backup, revision, BufWriter::with_capacity(CHUNK_BYTES, &mut out));
     let (sha512, size) = out.finish();
     match written {
         Ok(()) => (backup.status, backup.sha512, backup.size) = (BackupStatus::Complete, Some(sha512), Some(size)),
@@ -84,7 +84,13 @@ fn unsent(error: io::Error) -> ApiError {
     ApiError::retryable(Code::Unavailable, format!("send the backup: {error}"))
 }
 
-fn write(controller: &Controller, backup: &ClusterBackup, revision: u64, out: impl Write) -> Result<(), ApiError> {
+fn write(
+    controller: &Controller,
+    call: &Call,
+    backup: &ClusterBackup,
+    revision: u64,
+    out: impl Write,
+) -> Result<(), ApiError> {
     let store = controller.store.clone().at(revision);
     let domain = chosen_domain(&store)?.unwrap_or_else(|| controller.first_domain.clone());
     let head =
@@ -92,7 +98,7 @@ fn write(controller: &Controller, backup: &ClusterBackup, revision: u64, out: im
     let mut file = Writer::new(out, &head).map_err(unsent)?;
     // Objects first: layers may take longer than the store remembers a revision.
     let layers =
-        Walk { controller, store: &store, out: &mut |object| file.object(object).map_err(unsent) }.objects()?;
+        Walk { controller, call, store: &store, out: &mut |object| file.object(object).map_err(unsent) }.objects()?;
     let blobs = BlobClient::service(&controller.run_dir);
     for (digest, user) in layers {
         let missing =
@@ -116,7 +122,7 @@ pub(crate) fn objects(
         controller.writer.commit(call, change)?;
     }
     let store = controller.store.clone().at(controller.store.revision(APPS.prefix())?);
-    Walk { controller, store: &store, out: &mut |object| out.send(object) }.objects()?;
+    Walk { controller, call, store: &store, out: &mut |object| out.send(object) }.objects()?;
     for app in APPS.select(&store, |row| (!row.value.is_temporary()).then_some(row.value.id))? {
         if let Some(row) = REPOSITORIES.get(&store, &[app.as_str()])? {
             let repository = Box::new(Repository { cache: None, steps: Vec::new(), built: None, ..row.value });
@@ -157,13 +163,33 @@ fn each_release(
 /// A walk over the objects of one revision.
 struct Walk<'a> {
     controller: &'a Controller,
+    call: &'a Call,
     store: &'a StoreClient,
     out: &'a mut dyn FnMut(&BackupObject) -> Result<(), ApiError>,
 }
 
 impl Walk<'_> {
     fn add(&mut self, object: &BackupObject) -> Result<(), ApiError> {
+        // A released client takes an object of an unknown kind for damage.
+        let is_new = matches!(object, BackupObject::TrustedProxies(_) | BackupObject::Traces { .. });
+        if is_new && self.call.number("format")? < Some(types::host::VISITORS_FORMAT.into()) {
+            return Ok(());
+        }
         (self.out)(object)
+    }
+
+    fn traces(&mut self) -> Result<(), ApiError> {
+        let mut all =
+            api::users::TRACES.select(self.store, |row| Some((row.id.split_once('/')?.0.to_owned(), row.value)))?;
+        all.retain(|(_, trace)| trace.kind != "job");
+        // A restore writes each object in one transaction.
+        for part in all.chunk_by(|one, other| one.0 == other.0).flat_map(|own| own.chunks(50)) {
+            self.add(&BackupObject::Traces {
+                holder: part[0].0.clone(),
+                traces: part.iter().map(|(_, trace)| trace.clone()).collect(),
+            })?;
+        }
+        Ok(())
     }
 
     /// Write each object after those that it refers to, and objects that start jobs last. Returns the layers, each with one of its
@@ -172,6 +198,9 @@ impl Walk<'_> {
         self.add(&BackupObject::Keep(retention::told(self.store)?))?;
         if let Some(timeouts) = api::router::stored_timeouts(self.store)? {
             self.add(&BackupObject::RouteTimeouts(timeouts))?;
+        }
+        if let Some(row) = api::router::PROXIES.get(self.store, &[api::router::TIMEOUTS_ROW])? {
+            self.add(&BackupObject::TrustedProxies(row.value))?;
         }
         let domains = api::entry::EntrySettings::read(self.store)?.domains;
         if !domains.is_empty() {
@@ -205,6 +234,7 @@ impl Walk<'_> {
         oldest_first(self.store, &api::users::USERS)?
             .into_iter()
             .try_for_each(|user| self.add(&BackupObject::User(Box::new(user))))?;
+        self.traces()?;
         oldest_first(self.store, &SSH_KEYS)?.into_iter().try_for_each(|key| self.add(&BackupObject::Key(key)))?;
         oldest_first(self.store, &TOKENS)?.into_iter().try_for_each(|token| self.add(&BackupObject::Token(token)))?;
         if let Some(row) = api::dashboard::OIDC.get(self.store, &[LATEST])? {

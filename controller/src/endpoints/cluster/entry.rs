@@ -77,7 +77,9 @@ fn set(controller: &Controller, call: &Call, new: &EntrySettings) -> Result<Entr
     }
     controller.writer.commit(call, || {
         etag::check(call, || Ok(EntryStatus::read(&controller.store)?.settings))?;
-        let change = Change::new().with(|txn| SETTINGS.put_in(txn, &[LATEST], &new));
+        let change = Change::new()
+            .compared(&EntryStatus::read(&controller.store)?.settings, &new)
+            .with(|txn| SETTINGS.put_in(txn, &[LATEST], &new));
         Ok((change.tell(None, "entry", "cluster", json(&new)), ()))
     })?;
     Ok(EntryStatus::read(&controller.store)?)

@@ -78,7 +78,7 @@ pub(crate) fn set(
                 timeouts.processes.extend(timeout_s.map(|timeout_s| (kind.clone(), timeout_s)));
             }
         }
-        Ok((put(app, &timeouts)?, ()))
+        Ok((put(app, &timeouts)?.compared(&stored(&controller.store, app)?, &timeouts), ()))
     })?;
     effective(&controller.store, app)
 }

@@ -33,7 +33,9 @@ fn update(
         let retention = new(LogRetention::stored(&controller.store)?);
         retention.check()?;
         let row = Setting { value: json(&retention) };
-        let change = Change::new().with(|txn| SETTINGS.put_in(txn, &[RETENTION_SETTING], &row));
+        let change = Change::new()
+            .compared(&get(controller)?, &retention)
+            .with(|txn| SETTINGS.put_in(txn, &[RETENTION_SETTING], &row));
         Ok((change.tell(None, "log_retention", RETENTION_SETTING, json(&retention)), retention))
     })?;
     Ok(retention)

@@ -29,7 +29,7 @@ pub(crate) fn set_policy(controller: &Controller, call: &Call, new: &NetworkPoli
     let policy = validate::network_policy(new)?;
     controller.writer.commit(call, || {
         etag::check(call, || self::policy(&controller.store))?;
-        Ok((put_policy(&policy), ()))
+        Ok((put_policy(&policy).compared(&self::policy(&controller.store)?, &policy), ()))
     })?;
     Ok(policy)
 }
@@ -72,7 +72,7 @@ pub(crate) fn set_of_app(controller: &Controller, call: &Call, new: &AppNetwork)
         if app.is_system() {
             return Err(Fault::PartOfPlatform.error(format!("network policy does not apply to {}", app.name)));
         }
-        Ok((put_of_app(&app, &network), ()))
+        Ok((put_of_app(&app, &network).compared(&of_app(controller, call)?, &network), ()))
     })?;
     Ok(network)
 }
@@ -127,6 +127,8 @@ pub(crate) fn set_host_port_rule(
 ) -> Result<api::controller::HostPortRule, ApiError> {
     let change =
         crate::records::routes::ports::set_rule(Change::new(), &rule).tell(None, "host_port_rule", LATEST, json(&rule));
-    controller.writer.commit(call, || Ok((change.clone(), ())))?;
+    controller.writer.commit(call, || {
+        Ok((change.clone().compared(&crate::records::routes::ports::rule(&controller.store)?, &rule), ()))
+    })?;
     Ok(rule)
 }

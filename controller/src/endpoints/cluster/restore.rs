@@ -16,8 +16,8 @@ use crate::operations::restore as operation;
 use crate::records::change::{Change, now_text};
 use crate::records::cluster::restore;
 use crate::records::ids::new_id;
+use crate::records::inputs;
 use crate::records::state::Controller;
-use crate::records::{inputs, protection};
 
 /// The time after its last object at which a restore that is being staged lapses. It covers the upload of a large layer.
 const STAGING_QUIET_MS_MAX: u64 = 6 * 3_600_000;
@@ -60,14 +60,10 @@ pub(crate) fn end(controller: &Controller, call: &Call) -> Result<ClusterRestore
     check_caller(call)?;
     let (row, run) = open_run(controller, call)?;
     let staged = call.number("staged")?;
-    // A client that repeats its request finds the run, also if that has ended meanwhile.
-    let is_repeated = staged.is_some()
-        && row.as_ref().is_some_and(|row| row.value.backup == run.backup && row.value.deadline_ms.is_none());
-    if !is_repeated && run.deadline_ms.is_some() {
+    if !is_repeated(call, row.as_ref()) && run.deadline_ms.is_some() {
         under_way(controller, call)?;
         let staged = staged.unwrap_or(0);
         check_staged(&run, staged)?;
-        check_protection(controller, call)?;
         put_run(
             controller,
             row.as_ref(),
@@ -96,10 +92,22 @@ pub(super) fn check_caller(call: &Call) -> Result<(), ApiError> {
     Err(ApiError::new(Code::Forbidden, text).hint("restore on a host, or with a token that does not expire"))
 }
 
-/// A backup can bring a user with a passkey. A request that only follows a restore needs no confirmation, since that restore may
-/// itself have brought the protected app.
-fn check_protection(controller: &Controller, call: &Call) -> Result<(), ApiError> {
-    protection::check_cluster(controller, call.by(), "restore objects, including users, from a backup")
+/// Whether a request only follows a restore. It needs no confirmation, since that restore may itself have brought the protected app.
+pub(crate) fn only_follows(controller: &Controller, call: &Call) -> Result<bool, ApiError> {
+    check_caller(call)?;
+    let is_end = call.path().ends_with("/end");
+    if !is_end && (call.flag("partial") || call.query("stage").is_none()) {
+        return Ok(false);
+    }
+    let (row, run) = open_run(controller, call)?;
+    let is_over = if is_end { is_repeated(call, row.as_ref()) } else { has_completed(controller, call)? };
+    Ok(is_over || run.deadline_ms.is_none())
+}
+
+/// A client that repeats its last request finds the run, also if that has ended meanwhile.
+fn is_repeated(call: &Call, row: Option<&Row<RestoreRun>>) -> bool {
+    call.query("staged").is_some()
+        && row.is_some_and(|row| row.value.backup == call.param(0) && row.value.deadline_ms.is_none())
 }
 
 fn under_way(controller: &Controller, call: &Call) -> Result<ClusterRestore, ApiError> {
@@ -126,7 +134,7 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
     }
     match call.number("stage")?.filter(|_| !call.flag("partial")) {
         Some(number) => stage(controller, call, number, object).map(|()| Restored::default()),
-        None => check_protection(controller, call).and_then(|()| objects::restore(controller, call, object)),
+        None => objects::restore(controller, call, object),
     }
 }
 
@@ -170,7 +178,6 @@ fn stage(controller: &Controller, call: &Call, number: u64, object: &BackupObjec
         return Ok(());
     }
     check_staged(&run, number)?;
-    check_protection(controller, call)?;
     inputs::put(controller, &run.input, number, object)?;
     run.staged = run.staged.max(number + 1);
     run.deadline_ms = Some(os::clock::wall().unix_millis() + STAGING_QUIET_MS_MAX);

@@ -20,15 +20,9 @@ pub(crate) fn set(
     let (kept, _) = controller.writer.commit(call, || {
         let now = change.over(&records::cluster::retention::told(&controller.store)?);
         let kept = retention::of_cluster(&now);
-        if kept.trash_days < records::cluster::retention::of_cluster(&controller.store)?.trash_days {
-            records::protection::check_cluster(
-                controller,
-                call.by(),
-                &format!("keep the trash for only {} days", kept.trash_days),
-            )?;
-        }
+        let before = records::cluster::retention::of_cluster(&controller.store)?;
         let row = Setting { value: json(&now) };
-        let change = Change::new().with(|txn| SETTINGS.put_in(txn, &[KEEP_SETTING], &row));
+        let change = Change::new().compared(&before, &kept).with(|txn| SETTINGS.put_in(txn, &[KEEP_SETTING], &row));
         Ok((change.tell(None, KEEP_SETTING, KEEP_SETTING, json(&kept)), kept))
     })?;
     Ok(kept)

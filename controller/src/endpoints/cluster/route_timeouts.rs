@@ -20,7 +20,9 @@ pub(crate) fn set(controller: &Controller, call: &Call, timeouts: ClientTimeouts
     timeouts.check()?;
     controller.writer.commit(call, || {
         etag::check(call, || get(controller))?;
-        let change = Change::new().with(|txn| TIMEOUTS.put_in(txn, &[TIMEOUTS_ROW], &timeouts));
+        let change = Change::new()
+            .compared(&get(controller)?, &timeouts)
+            .with(|txn| TIMEOUTS.put_in(txn, &[TIMEOUTS_ROW], &timeouts));
         Ok((change.tell(None, "route_timeouts", TIMEOUTS_ROW, json(&timeouts)), ()))
     })?;
     Ok(timeouts)

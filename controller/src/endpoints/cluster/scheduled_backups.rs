@@ -19,9 +19,8 @@ use types::{ApiError, Code, Fault, VolumeName};
 
 use super::restore;
 use crate::records::change::{Change, json};
-use crate::records::ids::{digest, new_id};
+use crate::records::ids::new_id;
 use crate::records::jobs::{tasks, template};
-use crate::records::protection;
 use crate::records::state::Controller;
 use crate::records::{permissions, secrets};
 
@@ -162,32 +161,6 @@ fn check_time(at_ms: Option<u64>) -> Result<(), ApiError> {
     }
 }
 
-/// Require a confirmation for work that can end the present backups, or restores over data.
-fn check_protection(
-    controller: &Controller,
-    call: &Call,
-    work: &BackupWork,
-    given: &BackupDestination,
-) -> Result<(), ApiError> {
-    let action = match work {
-        BackupWork::Setup(schedule) if backup_tables::settings(&controller.store)?.is_some() => {
-            let moved =
-                (!given.url.0.is_empty()).then(|| format!(", at another destination ({:.8})", digest(&given.url.0)));
-            format!(
-                "make a backup every {} s and keep it for {} days{}",
-                schedule.every_s,
-                schedule.keep_days,
-                moved.unwrap_or_default()
-            )
-        }
-        BackupWork::RestoreCluster(_) | BackupWork::RestoreApp { .. } => {
-            format!("restore from the backups: {}", json(work))
-        }
-        _ => return Ok(()),
-    };
-    protection::check_cluster(controller, call.by(), &action)
-}
-
 /// `POST /backups/operations`
 pub(crate) fn start(
     controller: &Controller,
@@ -196,7 +169,6 @@ pub(crate) fn start(
 ) -> Result<BackupOperation, ApiError> {
     let mut record = OperationRecord::new(new_id(&new.id)?, new.work, &call.by().name);
     let given = new.destination.unwrap_or_default();
-    check_protection(controller, call, &record.operation.work, &given)?;
     match &mut record.operation.work {
         BackupWork::Setup(schedule) => {
             check_schedule(schedule)?;
@@ -247,14 +219,6 @@ pub(crate) fn restore_volume(
         .map_err(|error| ApiError::invalid("the volume's name", error.rule))?;
     check_time(new.at_ms)?;
     settings(controller)?;
-    let at =
-        new.at_ms.map_or("the latest backup".to_owned(), |at| os::clock::WallTime::from_unix_millis(at).to_string());
-    protection::check_app(
-        controller,
-        call.by(),
-        &app,
-        &format!("go back to {at} with the volume {} of", call.param(1)),
-    )?;
     crate::changes::standbys::check_not_needed(&controller.store, &app.id, &volume)?;
     let work = BackupWork::RestoreVolume { volume, at_ms: new.at_ms };
     let mut record = OperationRecord::new(new_id(&new.id)?, work, &call.by().name);

@@ -46,6 +46,7 @@ pub(crate) fn health(controller: &Controller) -> Result<Status, ApiError> {
     let leader = LEADERS.get(&controller.store, &[leader::LEADER])?.map(|row| row.value.job);
     Ok(Status {
         data: StatusDetail {
+            store_format: types::host::STORE_FORMAT,
             status: "healthy".into(),
             version: controller.version.clone(),
             domain: controller.domain()?,

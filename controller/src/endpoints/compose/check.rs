@@ -11,6 +11,7 @@ use types::preview::PreviewSettings;
 use types::{ApiError, Code, Fault};
 
 use crate::changes::{self, datastores, images};
+use crate::endpoints::formations::autoscale;
 use crate::endpoints::jobs::tasks;
 use crate::endpoints::{apps, routes};
 use crate::limits::TCP_ROUTES_MAX;
@@ -19,6 +20,7 @@ use crate::operations::compose::{accounts, items, observe};
 use crate::records::apps::{blank, names, services};
 use crate::records::cluster::hosts;
 use crate::records::jobs::template::service_name;
+use crate::records::routes::ports;
 use crate::records::state::Controller;
 use crate::records::{self, permissions};
 
@@ -102,6 +104,18 @@ fn check_previews(project: &ComposeProject) -> Result<(), ApiError> {
 fn check_item(controller: &Controller, call: &Call, cluster: &Cluster, app: &App, item: &Item) -> Result<(), ApiError> {
     let store = &controller.store;
     match item {
+        Item::Audience(part) => records::audience::check(controller, &part.over(&app.visitors)),
+        Item::Route(settings)
+            if settings.policy.needs_visitors_format()
+                && let Err(error) = hosts::need_visitors(controller, "lists of addresses") =>
+        {
+            Err(error)
+        }
+        Item::Previews(previews) if let Some(name) = &previews.source => {
+            let source = controller.app(name.as_str())?.value;
+            permissions::check(call.by(), Role::AppAdmin, &source, name.as_str())?;
+            permissions::check_services(controller, call.by(), Role::AppAdmin, &source)
+        }
         Item::Task(_, task) => tasks::check(&items::new_task(task)),
         Item::Link(name) => {
             let other = controller.app(name.as_str())?.value;
@@ -164,6 +178,9 @@ fn check_service(
 ) -> Result<(), ApiError> {
     let planned = || blank(os::entropy::uuid().parse().expect("a UUID is an id"), plan.change.app.clone());
     let app = cluster.members.get(&plan.change.service).map_or_else(planned, |member| member.app.clone());
+    let current = cluster.members.get(&plan.change.service).and_then(|member| member.release.as_ref());
+    // The process types of code that is not built yet are unknown.
+    let mut coming = current.cloned();
     for (_, step) in &plan.steps {
         match step {
             Step::Create(_) if cluster.preview().is_some() => {}
@@ -172,6 +189,9 @@ fn check_service(
                 return Err(execute::missing_variables(&app.name, names));
             }
             Step::Store(secrets) => validate::env("x-slipway.variables", &secrets.values)?,
+            Step::Set(Item::Autoscale(kind, rule)) if let Some(release) = &coming => {
+                autoscale::check(controller, &app, release, kind.as_str(), rule)?;
+            }
             Step::Set(item) => check_item(controller, call, cluster, &app, item)
                 .map_err(|error| ApiError { message: format!("{}: {}", item.key(), error.message), ..error })?,
             Step::Create(meta) => check_new_app(controller, call, &app, meta)?,
@@ -179,9 +199,22 @@ fn check_service(
             Step::Provision(database) => check_database(controller, call, database)?,
             Step::Image => {
                 let (env, meta) = plan.order.clone().map(|order| (order.env, order.meta)).unwrap_or_default();
-                validate::release(&Release { env, meta, ..empty_release(&app) })?;
+                validate::release(&Release { env, meta, ..items::empty_release(&app) })?;
             }
-            Step::Deploy(target) => check_release(controller, &app, spec, target)?,
+            Step::Deploy(target) => {
+                check_release(controller, &app, spec, target)?;
+                let release = target.release(items::empty_release(&app));
+                ports::check_release(controller, &release)?;
+                ports::check_role(&controller.store, call.by(), &app, &release, current)?;
+                coming = if target.needs_code { None } else { Some(release) };
+            }
+            Step::Attach(id) | Step::Deprovision(id) => {
+                for resource in
+                    cluster.members.values().flat_map(|member| &member.resources).filter(|one| one.id == *id)
+                {
+                    changes::resources::check_all(controller, call.by(), resource)?;
+                }
+            }
             Step::Scale(counts) if counts.values().any(|count| *count > controller_core::limits::PROCESS_COUNT_MAX) => {
                 return Err(ApiError::invalid(
                     "replicas",
@@ -224,13 +257,8 @@ fn check_database(controller: &Controller, call: &Call, database: &NewDatabase) 
     datastores::draft(controller, call.by(), (&provider, database.kind), &id, &config).map(drop)
 }
 
-fn empty_release(app: &App) -> Release {
-    serde_json::from_value(serde_json::json!({ "id": "planned", "app_id": app.id }))
-        .expect("all other fields have defaults")
-}
-
 fn check_release(controller: &Controller, app: &App, spec: &ComposeService, target: &Target) -> Result<(), ApiError> {
-    let release = target.release(empty_release(app));
+    let release = target.release(items::empty_release(app));
     validate::release(&release)?;
     validate::counts(&release, &target.counts())?;
     if target.spec.container.as_ref().is_some_and(|container| !container.subpaths.is_empty()) {

@@ -14,6 +14,7 @@ use types::{ApiError, ArtifactId, Code, Fault};
 use super::check;
 use crate::changes::images;
 use crate::changes::previews::sleep;
+use crate::endpoints::harms;
 use crate::endpoints::releases::promotion::embedded;
 use crate::operations::compose::observe;
 use crate::records::change::{self, By, Change, json};
@@ -29,6 +30,8 @@ pub(super) struct Request {
     pub(super) id: String,
     /// The call whose permissions the run has.
     pub(super) author: Call,
+    /// The harms of the plan.
+    pub(super) findings: Vec<crate::records::harms::Finding>,
 }
 
 impl Request {
@@ -77,7 +80,9 @@ impl Request {
                 ApiError::new(Code::PreconditionFailed, text).hint("review the new one: slipway compose up --dry-run")
             );
         }
-        Ok(Request { project, plan, id, author })
+        harms::project::describe(controller, &author, (&project, &cluster), &mut plan)?;
+        let findings = harms::project::of_plan(controller, &author, &cluster, &plan)?;
+        Ok(Request { project, plan, id, author, findings })
     }
 }
 

@@ -28,17 +28,29 @@ pub(crate) fn set_for(
             return Err(Fault::NothingToRun.error(format!("{} has nothing to run yet", app.name)));
         };
         let release = controller.release(release.as_str())?.value;
-        let kind = jobs::known_type(&release, call.param(1))?;
-        formations::check_counts(app, &release, &[(kind.clone(), rule.max)].into())?;
-        if matches!(rule.target, ScaleTarget::Requests(_))
-            && records::formations::service_of(app, &release, &kind).is_none()
-        {
-            let error = ApiError::new(Code::Validation, format!("{kind} of {} receives no requests", app.name));
-            return Err(error.hint("scale it by CPU usage: slipway autoscale set TYPE --max 5 --cpu 70"));
-        }
+        let kind = check(controller, app, &release, call.param(1), rule)?;
         app.autoscale.insert(kind, *rule);
         Ok(())
     })
+}
+
+/// The process type of a rule that fits a release.
+pub(crate) fn check(
+    controller: &Controller,
+    app: &App,
+    release: &types::app::Release,
+    kind: &str,
+    rule: &Autoscale,
+) -> Result<types::ProcessType, ApiError> {
+    let kind = jobs::known_type(release, kind)?;
+    formations::check_counts(app, release, &[(kind.clone(), rule.max)].into())?;
+    if matches!(rule.target, ScaleTarget::Requests(_)) && records::formations::service_of(app, release, &kind).is_none()
+    {
+        let error = ApiError::new(Code::Validation, format!("{kind} of {} receives no requests", app.name));
+        return Err(error.hint("scale it by CPU usage: slipway autoscale set TYPE --max 5 --cpu 70"));
+    }
+    records::previews::check_jobs(&controller.store, app, rule.max as usize, "jobs")?;
+    Ok(kind)
 }
 
 /// `DELETE autoscale`: the count stays as it is from now on.

@@ -12,7 +12,7 @@ use super::query::{APP, RELEASE, ids};
 use super::{convert, wire};
 use crate::changes;
 use crate::endpoints::events::Follower;
-use crate::endpoints::{access, apps, deployments, formations, releases};
+use crate::endpoints::{access, apps, deployments, formations, harms, releases};
 use crate::limits::GRPC_SCALE_WAIT;
 use crate::records::ids::uuid_of;
 use crate::records::state::Controller;
@@ -46,6 +46,7 @@ pub(super) fn update_app(
         deploy_timeout: convert::field("deploy_timeout", json!(timeout))?,
         ..NewApp::default()
     };
+    let call = harms::assess_as(controller, &call, &endpoints::APP_UPDATE, &new)?;
     rpc.send(&convert::app(apps::update(controller, &call, &new)?).encode_to_vec())
 }
 
@@ -61,7 +62,9 @@ pub(super) fn create_release(
         "" => String::new(),
         said => uuid_of(&format!("{}/requests/{said}", controller.app(app)?.value.id)),
     };
-    let release = releases::create(controller, call, &NewRelease { id, app_id: app.to_owned(), ..new })?;
+    let new = NewRelease { id, app_id: app.to_owned(), ..new };
+    let release =
+        releases::create(controller, &harms::assess_as(controller, call, &endpoints::RELEASE_CREATE, &new)?, &new)?;
     rpc.send(&convert::release(release).encode_to_vec())
 }
 
@@ -72,7 +75,8 @@ pub(super) fn create_scale(
     rpc: &mut Rpc<'_, '_>,
 ) -> Result<(), ApiError> {
     let call = admit(controller, call, endpoints::SCALE.needs, &ids("parent", &request.parent, &[RELEASE])?)?;
-    let reply = scale(controller, &call, &convert::new_scale(&request)?, rpc)?;
+    let new = convert::new_scale(&request)?;
+    let reply = scale(controller, &harms::assess_as(controller, &call, &endpoints::SCALE, &new)?, &new, rpc)?;
     rpc.send(&reply.encode_to_vec())
 }
 
@@ -125,6 +129,7 @@ pub(super) fn create_deployment(
     }
     let mut follower = Follower::new(controller, &call)?;
     let new = NewDeployment { id: release.id.to_string(), ..NewDeployment::default() };
+    let call = harms::assess_as(controller, &call, &endpoints::DEPLOY, &new)?;
     let ended = follow(&mut follower, &deployments::create(controller, &call, &new)?, rpc)?;
     if ended.status == DeploymentStatus::Failed {
         return Err(ApiError::new(Code::DeployFailed, ended.error.unwrap_or_default()));

@@ -63,7 +63,7 @@ pub(crate) fn exec(controller: &Controller, call: &Call, exchange: &mut Exchange
     let client = hosts::client(controller, host);
     let begun = client.upgrade(&api::host::EXEC, &[job.id.as_str()], &[], PROTOCOL, &wish);
     let (upstream, early) = begun.map_err(|error| hosts::told(host, error))?;
-    audit::note(controller, call, Some(&app.id), format!("job {}", job.id));
+    audit::note_command(controller, call, &app.id, job.id.as_str(), &wish.args);
     let (downstream, first) = exchange.upgrade(PROTOCOL)?;
     if let Err(error) = carry(&downstream, &first, &upstream, &early) {
         log::debug!(job:% = job.id, error:% = error; "exec connection closed");

@@ -108,9 +108,28 @@ struct Hosts {
     absent: Vec<HostId>,
 }
 
-/// Whether to omit the output of build jobs, which is not masked here. The stored build log is masked.
-fn hides_builds(call: &Call, app: &App) -> bool {
-    !call.by().grant.allows(Role::AppDeploy, app)
+/// The output that a caller does not get. The lines of the platform, such as the exit status, stay.
+#[derive(Clone, Copy)]
+struct Hidden {
+    /// That of builds is not masked here. The stored build log is masked.
+    builds: bool,
+    /// That of a scrub command can quote the data that it is to remove.
+    scrub: bool,
+}
+
+impl Hidden {
+    fn from(call: &Call, app: &App) -> Hidden {
+        let grant = &call.by().grant;
+        Hidden {
+            builds: !grant.allows(Role::AppDeploy, app),
+            scrub: !crate::records::previews::may_deploy_parent(grant, app),
+        }
+    }
+
+    fn has(self, line: &LogMessage) -> bool {
+        line.stream != LogStream::Init
+            && ((self.builds && line.process_type == "build") || (self.scrub && line.process_type == "scrub"))
+    }
 }
 
 /// The last lines, and new ones if they are followed. Hosts of every version serve these.
@@ -127,8 +146,8 @@ fn recent(
     kept.extend(hosts.absent.iter().map(|host| missing(host, follow)));
     kept.extract_if(.., |_| follow).try_for_each(|line| out.send(&line))?;
     let (tell, told) = sync_channel(LINES_QUEUED_MAX);
-    let hides_builds = hides_builds(call, &app);
-    let asked = LogRequest { app: app.id, hides_builds, query: passed_on(call), follow, tell, enough: Shutdown::new() };
+    let hidden = Hidden::from(call, &app);
+    let asked = LogRequest { app: app.id, hidden, query: passed_on(call), follow, tell, enough: Shutdown::new() };
     let (begin, mut known) = (os::clock::wall().to_string(), BTreeSet::new());
     let mut open = 0;
     for (host, client) in hosts.live {
@@ -217,7 +236,7 @@ fn passed_on(call: &Call) -> Vec<(&'static str, String)> {
 #[derive(Clone)]
 struct LogRequest {
     app: AppId,
-    hides_builds: bool,
+    hidden: Hidden,
     query: Vec<(&'static str, String)>,
     follow: bool,
     tell: SyncSender<Message>,
@@ -304,8 +323,7 @@ impl LogRequest {
         *silences = 0;
         while !self.enough.asked() {
             match lines.next_within(LOOK)? {
-                Polled::Item(line)
-                    if self.hides_builds && line.process_type == "build" && line.stream != LogStream::Init => {}
+                Polled::Item(line) if self.hidden.has(&line) => {}
                 Polled::Item(line) if !is_first && before.has(&line) => {}
                 Polled::Item(line) => {
                     seen.note(&line);

@@ -15,6 +15,7 @@ use crate::limits::{TASK_PARALLEL_MAX, TASK_PARTS_MAX, TASK_RETRIES_MAX, TASKS_M
 use crate::records::change::{Change, json};
 use crate::records::jobs::{known_type, tasks};
 use crate::records::state::Controller;
+use crate::records::{previews, traces};
 
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Shown>, ApiError> {
     let app = controller.app(call.param(0))?.value;
@@ -118,7 +119,27 @@ pub(crate) fn set_for(
         let others = tasks.iter().map(|row| &row.value).filter(|other| other.name != name);
         let after = others.chain([&task]).map(|task| tasks::spec_bytes(task, &task.template)).sum();
         tasks::check_bytes(&controller.store, &app, &tasks, after)?;
-        Ok((tasks::put(Change::new(), &task, "task"), task))
+        let all = tasks.iter().map(|row| &row.value).filter(|other| other.name != name).chain([&task]);
+        previews::check_jobs(
+            &controller.store,
+            &app,
+            all.map(|one| one.parts.min(one.parallel) as usize).sum(),
+            "jobs of tasks",
+        )?;
+        let shown = |task: Option<&Task>| {
+            let task = task.cloned().map(as_asked).unwrap_or_default();
+            (
+                serde_json::json!({ "command": crate::records::audit::masked(controller, &app.id, &task.args) }),
+                NewTask { args: Vec::new(), ..task },
+            )
+        };
+        let (old, new) = (shown(before), shown(Some(&task)));
+        let change = Change::new().compared(&old.0, &new.0).compared(&old.1, &new.1).authored(
+            "task",
+            traces::of_task(&task),
+            Some(&app.id),
+        );
+        Ok((tasks::put(change, &task, "task"), task))
     })?;
     log::info!(app:% = task.app, task:% = task.name; "task set");
     Ok(tasks::shown(task, None))

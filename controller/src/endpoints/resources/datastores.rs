@@ -44,6 +44,13 @@ pub(crate) fn log(
     call: &Call,
     out: &mut LineWriter<'_, '_, LogMessage>,
 ) -> Result<(), ApiError> {
+    for app in protection::find(&controller.store, &resources::find(controller, call)?.1.value.apps)? {
+        let is_scrubbed = app.preview.as_ref().is_some_and(|preview| preview.settings.source.is_some());
+        if is_scrubbed && !crate::records::previews::may_deploy_parent(&call.by().grant, &app) {
+            let error = types::Fault::RoleTooSmall.error("the log of a copied database can quote rows from before the scrub, and needs the role app-deploy for the parent");
+            return Err(error.hint(format!("`slipway log --app {}` has the errors that the app reports", app.name)));
+        }
+    }
     logs::get(controller, &call.with_params(&[find(controller, call, Role::AppDeploy)?.wanted.name.as_str()]), out)
 }
 
@@ -56,7 +63,6 @@ pub(crate) fn change(
     let id = found.wanted.app.as_str();
     let asked = &without_plan(controller, &found, asked)?;
     check_members(controller, &found, asked)?;
-    check_protection(controller, call, &found, asked)?;
     if found.wanted.temporary && matches!(asked, DatastoreChange::Restore(_) | DatastoreChange::Upgrade) {
         return Err(changes::datastores::no_archive(&found));
     }
@@ -95,7 +101,10 @@ pub(crate) fn change(
                 change = restart(controller, call, &view, &Map::new(), &newer)?;
                 postgres::set_target(&mut wanted, asked);
             }
-            DatastoreChange::AddLogin { name, access } => postgres::add_login(call, &mut wanted, name, *access)?,
+            DatastoreChange::AddLogin { name, access } => {
+                postgres::add_login(call, &mut wanted, name, *access)?;
+                change = change.authored("database_login", name.clone(), Some(&wanted.app));
+            }
             DatastoreChange::RemoveLogin(name) => postgres::remove_login(&mut wanted, name)?,
             DatastoreChange::Switchover(seat) => {
                 wanted.request = Some(request(Action::Switchover(successor(&view, *seat)?))?)
@@ -123,40 +132,6 @@ pub(crate) fn change(
     })?;
     slots::tend(controller, id, &[].into())?;
     status(controller, call)
-}
-
-/// Require a confirmation for a change that discards data or backups of a protected app.
-fn check_protection(
-    controller: &Controller,
-    call: &Call,
-    view: &View,
-    asked: &DatastoreChange,
-) -> Result<(), ApiError> {
-    let action = match asked {
-        DatastoreChange::Restore(at) => format!("go back to {at} with the database"),
-        DatastoreChange::Abandon => "abandon the lost members of the database".to_owned(),
-        DatastoreChange::Update(Some(image)) => format!("run the image {image} in the database"),
-        DatastoreChange::Set(settings) => {
-            let is_shorter =
-                |days: &&String| !days.parse().is_ok_and(|days: u64| days >= u64::from(view.wanted.keep_days));
-            let days = settings.get("keep_days").filter(is_shorter).map(|days| format!("keep_days={days}"));
-            // The digest ties the confirmation to the address, which has credentials.
-            let url =
-                settings.get("backup_url").map(|url| format!("backup_url ({:.8})", crate::records::ids::digest(url)));
-            let changes = Vec::from_iter(days.into_iter().chain(url));
-            if changes.is_empty() {
-                return Ok(());
-            }
-            format!("set {} for the backups of the database", changes.join(" and "))
-        }
-        _ => return Ok(()),
-    };
-    check_data(controller, call, view, &action)
-}
-
-fn check_data(controller: &Controller, call: &Call, view: &View, action: &str) -> Result<(), ApiError> {
-    let apps = resources::find(controller, call)?.1.value.apps;
-    protection::check_users(controller, call.by(), &apps, &format!("{action} {}", view.wanted.name))
 }
 
 /// A change in the words of the audit log.
@@ -361,13 +336,7 @@ fn runner(view: &View, tool: Tool) -> Result<&Member, ApiError> {
 /// A dump is written and loaded by an ordinary job, so its client says what that job is for.
 fn announce(controller: &Controller, call: &Call) -> Result<(), ApiError> {
     let view = find(controller, call, Role::AppDeploy)?;
-    let words = match call.flag("before_load") {
-        true => {
-            check_data(controller, call, &view, "load a dump over the data of the database")?;
-            "began to load a dump into"
-        }
-        false => "exported a dump of",
-    };
+    let words = if call.flag("before_load") { "began to load a dump into" } else { "exported a dump of" };
     let action = format!("{words} the database of {APP}");
     audit::note_as(controller, call, Some(&view.wanted.app), "dump".to_owned(), Some(action));
     Ok(())

@@ -52,14 +52,22 @@ pub(crate) fn start(
                 && (new.action == ResourceAction::Add || first.resource.as_str() == new.resource);
             return if is_same { Ok((Change::new(), first.clone())) } else { Err(id_taken("operation", &id)) };
         }
+        let mut change = Change::new();
         let (resource, deployed) = match new.action {
             ResourceAction::Add => (new_resource(controller, &caller, &provider, new)?, vec![app.id.clone()]),
+            ResourceAction::Attach | ResourceAction::Detach => {
+                crate::records::cluster::hosts::need_visitors(controller, "this operation")?;
+                let call = call.with_params(&[provider.id.as_str(), &new.resource, app.id.as_str()]);
+                let resource;
+                (change, resource) = match new.action {
+                    ResourceAction::Attach => super::attaching(controller, &call)?,
+                    _ => (change, super::attachment(controller, &call)?.0),
+                };
+                check_alone(controller, &resource.id, new.action)?;
+                (resource.id, vec![app.id.clone()])
+            }
             _ => existing_resource(controller, &caller, &app, &provider, new)?,
         };
-        if new.action == ResourceAction::Remove {
-            let removed = changes::resources::find_of(controller, call.by(), &provider, &new.resource)?;
-            changes::resources::check_removal(controller, call, &removed.value)?;
-        }
         check_idle(controller, &deployed)?;
         let mut config = (new.action == ResourceAction::Add).then(|| json(&new.config));
         if new.action == ResourceAction::Add {
@@ -90,20 +98,22 @@ pub(crate) fn start(
         };
         let verb = match new.action {
             ResourceAction::Add => "added",
+            ResourceAction::Attach => "attached",
+            ResourceAction::Detach => "detached",
             ResourceAction::Rotate => "rotated the credentials of",
             ResourceAction::Remove if call.flag("purge") => "purged",
             ResourceAction::Remove => "removed",
         };
         let action = format!("{verb} a {} resource of {APP}", provider.name);
-        Ok((operation::enter(trim(&app, &earlier)?, record, operation.phase).described(action), operation))
+        Ok((operation::enter(trim(change, &app, &earlier)?, record, operation.phase).described(action), operation))
     })?;
     Ok(operation)
 }
 
-fn check_fields(new: &NewResourceOperation) -> Result<(), ApiError> {
+pub(crate) fn check_fields(new: &NewResourceOperation) -> Result<(), ApiError> {
     let is_add = new.action == ResourceAction::Add;
     if is_add != new.resource.is_empty() {
-        return Err(ApiError::invalid("resource", "is required for rotate and remove, and not allowed for add"));
+        return Err(ApiError::invalid("resource", "is not allowed for add, and required for every other action"));
     }
     if !is_add && !new.config.is_null() {
         return Err(ApiError::invalid("config", "is allowed only for add"));
@@ -141,18 +151,22 @@ fn existing_resource(
     if !resource.apps.is_empty() && !resource.apps.contains(&app.id) {
         return Err(ApiError::new(Code::Conflict, format!("app {} does not use resource {}", app.name, resource.id)));
     }
-    let running = operation::running(&controller.store)?;
-    if let Some(other) = running.iter().find(|one| one.resource == resource.id && !may_overlap(one.action, new.action))
-    {
-        let text = format!("operation {} on resource {} is still running", other.id, resource.id);
-        return Err(ApiError::new(Code::Conflict, text).hint("it continues on its own; try again after it has ended"));
-    }
+    check_alone(controller, &resource.id, new.action)?;
     if new.action == ResourceAction::Rotate && provider.built_in().is_some() {
         resources::datastores::serving(&resources::datastores::view(controller, &resource.external_id)?)?;
     }
     let mut deployed = resource.apps;
     deployed.retain(|other| new.action == ResourceAction::Rotate || *other == app.id);
     Ok((resource.id, deployed))
+}
+
+fn check_alone(controller: &Controller, resource: &ResourceId, action: ResourceAction) -> Result<(), ApiError> {
+    let running = operation::running(&controller.store)?;
+    if let Some(other) = running.iter().find(|one| one.resource == *resource && !may_overlap(one.action, action)) {
+        let text = format!("operation {} on resource {} is still running", other.id, resource);
+        return Err(ApiError::new(Code::Conflict, text).hint("it continues on its own; try again after it has ended"));
+    }
+    Ok(())
 }
 
 /// A paused deployment could delay the operation until nobody expects it, so it is refused instead.
@@ -168,7 +182,7 @@ fn check_idle(controller: &Controller, apps: &[AppId]) -> Result<(), ApiError> {
 }
 
 /// Check that the app may have another operation, and drop its oldest finished ones. `earlier` is newest first.
-fn trim(app: &App, earlier: &[ResourceOperation]) -> Result<Change, ApiError> {
+fn trim(change: Change, app: &App, earlier: &[ResourceOperation]) -> Result<Change, ApiError> {
     let (finished, running): (Vec<_>, Vec<_>) = earlier.iter().partition(|operation| operation.phase.is_final());
     if running.len() >= OPERATIONS_RUNNING_MAX {
         let text = format!("app {} already has {OPERATIONS_RUNNING_MAX} resource operations running", app.name);
@@ -176,5 +190,5 @@ fn trim(app: &App, earlier: &[ResourceOperation]) -> Result<Change, ApiError> {
     }
     let surplus = finished.into_iter().skip(OPERATIONS_RETAINED_MAX);
     let keys = surplus.map(|old| RESOURCE_OPERATIONS.key(&operation::id_parts(old)));
-    Ok(keys.fold(Change::new(), |change, key| change.with(|txn| txn.delete(&key))))
+    Ok(keys.fold(change, |change, key| change.with(|txn| txn.delete(&key))))
 }

@@ -36,7 +36,7 @@ fn with(record: Option<CertificateRecord>, route: Route) -> Route {
         expires_at: WallTime::from_unix_millis(record.expires_ms).to_string(),
         created_at: WallTime::from_unix_millis(record.created_ms).to_string(),
     });
-    Route { certificate, ..route }
+    Route { certificate, awaits_visitors: false, ..route }
 }
 
 /// A route with the public part of its certificate, or of the cluster's wildcard that covers it.
@@ -58,7 +58,7 @@ pub(super) fn show_all(store: &StoreClient, routes: Vec<Route>) -> Result<Vec<Ro
         |domain: &str| has(domain) || domain.split_once('.').is_some_and(|(_, above)| has(&format!("*.{above}")));
     let shown = |route: Route| match is_few || may_be_covered(&route.domain) {
         true => show(store, route),
-        false => Ok(route),
+        false => Ok(with(None, route)),
     };
     routes.into_iter().map(shown).collect()
 }

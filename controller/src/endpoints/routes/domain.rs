@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use api::controller::{DomainMigration, TlsCertificate};
+use api::dashboard::{APP, OIDC_PATH};
 use api::objects::{AUTHORITY_SETTING, DOMAIN_SETTING, PIN_SETTING, ROUTE_NAMES, ROUTES, SETTINGS, Setting};
 use controller_core::validate;
 use rpc_server::serve::Call;
@@ -12,8 +13,10 @@ use types::route::Policy;
 
 use crate::records::apps::names;
 use crate::records::change::{Change, json, now_text};
+use crate::records::dashboard;
 use crate::records::routes::{self, acme};
 use crate::records::state::Controller;
+use crate::records::users::{self, sign_in};
 
 /// Routes that are added in one transaction.
 const ROUTES_PER_TXN: usize = 20;
@@ -50,17 +53,43 @@ pub(crate) fn migrate(
         tls_cert: Some(certificate),
         created_at: Some(now_text()),
         finished_at: None,
+        notes: Vec::new(),
     };
     controller.writer.commit(call, || {
         let chosen = Setting { value: format!("{} {}", migration.domain, migration.old_domain).trim().to_owned() };
-        let change = Change::new().with(|txn| SETTINGS.put_in(txn, &[DOMAIN_SETTING], &chosen));
+        let change = Change::new().compared(&controller.domain()?, &migration.domain);
+        let change = sign_in::keep_host(controller, change, &migration.domain)?
+            .with(|txn| SETTINGS.put_in(txn, &[DOMAIN_SETTING], &chosen));
         Ok((tell(change, &migration), ()))
     })?;
     while controller.writer.commit(call, || some_routes(controller, &migration))?.0 {}
     migration.finished_at = Some(now_text());
     controller.writer.commit(call, || Ok((tell(Change::new(), &migration), ())))?;
     log::info!(domain:% = migration.domain, old:% = migration.old_domain; "cluster domain changed");
-    Ok(migration)
+    Ok(DomainMigration { notes: notes(controller, &migration.domain)?, ..migration })
+}
+
+/// The consequences of a new domain for signing in.
+fn notes(controller: &Controller, domain: &str) -> Result<Vec<String>, ApiError> {
+    let mut notes = Vec::new();
+    let addresses = dashboard::addresses(controller).unwrap_or_default();
+    let is_new = |host: &str| host.split_once('.').is_some_and(|(_, zone)| zone == domain);
+    if let Some(host) = sign_in::lasting_host(controller, domain)?.filter(|host| !is_new(host)) {
+        let all = users::active(&controller.store)?;
+        let count = all.iter().flat_map(|user| &user.passkeys).filter(|own| own.passkey.site == host).count();
+        notes.push(format!(
+            "people keep signing in at {host}, for the logins of apps and for confirmations too (passkeys that work only there: {count}); keep its DNS record and its certificate"
+        ));
+        notes.push(format!(
+            "to give that name up, run `slipway route remove {host} --app {APP}`, and invite those people again"
+        ));
+    }
+    if users::oidc(&controller.store)?.is_some() {
+        for address in addresses.iter().filter(|address| is_new(&address.domain)) {
+            notes.push(format!("add the redirect URI {}{OIDC_PATH} at your identity provider", address.origin));
+        }
+    }
+    Ok(notes)
 }
 
 fn tell(change: Change, migration: &DomainMigration) -> Change {

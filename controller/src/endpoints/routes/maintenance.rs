@@ -57,5 +57,13 @@ fn write(app: &App, mode: MaintenanceMode, routes: &[Route]) -> (Change, usize) 
     if count <= MAINTENANCE_ROUTES_MAX / 2 && bytes <= MAINTENANCE_BYTES_MAX / 3 {
         change = routes.iter().fold(change, |change, route| routes::announce(change, app, route));
     }
-    (change.tell(Some(&app.id), "app_maintenance", app.id.as_str(), json(&mode)), count)
+    (
+        change.compared(&!mode.enabled, &mode.enabled).tell(
+            Some(&app.id),
+            "app_maintenance",
+            app.id.as_str(),
+            json(&mode),
+        ),
+        count,
+    )
 }

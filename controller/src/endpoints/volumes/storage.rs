@@ -25,7 +25,6 @@ use crate::records::audit;
 use crate::records::change::wording::APP;
 use crate::records::cluster::hosts;
 use crate::records::jobs::view::View;
-use crate::records::protection;
 use crate::records::state::Controller;
 
 /// How often it is looked whether somebody still waits for a copy.
@@ -125,14 +124,6 @@ pub(crate) fn create(
     let name = call.param(1);
     let volume = full(&app, name)?;
     check_not_moving(&controller.store, &app.id, &volume)?;
-    if new.replace {
-        protection::check_app(
-            controller,
-            call.by(),
-            &app,
-            &format!("put {:?} in place of the volume {name} of", new.from),
-        )?;
-    }
     let from = if new.from.is_empty() { None } else { Some(origin(controller, &app, &new.from)?) };
     let (from, snapshot_host) = from.map_or((None, None), |(from, host)| (Some(from), Some(host)));
     let there = home_within_limit(controller, &app, &volume)?;

@@ -203,6 +203,7 @@ fn blog() -> types::app::App {
         name: "blog".parse().unwrap(),
         meta: Map::new(),
         previews: None,
+        visitors: types::audience::Audience::default(),
         preview: None,
         strategy: types::app::Strategy::default(),
         release: None,

@@ -115,6 +115,16 @@ impl Executor<'_> {
         change: &ComposeChange,
         step: &Step,
     ) -> Result<Option<Started>, ApiError> {
+        let call = &endpoints::harms::project::admit_step(
+            self.controller,
+            self.call,
+            cluster.members.get(&change.service),
+            step,
+        )?;
+        Executor { call, ..self }.take(cluster, change, step)
+    }
+
+    fn take(self, cluster: &Cluster, change: &ComposeChange, step: &Step) -> Result<Option<Started>, ApiError> {
         let Executor { controller, call } = self;
         if let Step::Create(meta) = step {
             return match cluster.home().filter(|home| home.app.preview.is_some()) {
@@ -162,7 +172,6 @@ impl Executor<'_> {
                 drop(previews::end(controller, call.into(), app, "it was removed")?)
             }
             Step::Remove => {
-                records::protection::check_app(controller, call.by(), app, "delete app")?;
                 trash::delete::app(controller, call.into(), app)?;
             }
         }
@@ -238,7 +247,8 @@ impl Executor<'_> {
                     service_name(app, "web").expect("an app's name and a word are a service's name"),
                     "",
                 );
-                endpoints::routes::establish(self.controller, self.call, app, route, &new).map(|(change, _)| change)
+                endpoints::routes::establish(self.controller, self.call, app, route, &new)
+                    .map(|(change, route)| change.authored("route", route.id.to_string(), Some(&app.id)))
             };
             establish(published).or_else(|error| if error.retryable { Err(error) } else { establish(0) })
         })
@@ -247,7 +257,8 @@ impl Executor<'_> {
     fn unpublish(self, app: &App, address: Address) -> Result<(), ApiError> {
         self.change_app(app, |app| {
             address.remove_from(app);
-            Ok(self.route(app, address)?.iter().fold(Change::new(), |change, route| routes::remove(change, app, route)))
+            let Some(route) = self.route(app, address)? else { return Ok(Change::new()) };
+            Ok(routes::remove(Change::new(), app, &route))
         })
     }
 

@@ -228,6 +228,25 @@ pub(crate) fn new_route(
     })
 }
 
+pub(crate) fn preview_change(app: &App, previews: &ProjectPreviews) -> PreviewSettingsChange {
+    let ProjectPreviews { inherit, fork, source, service, scrub, seed, max, idle_s, lifetime_s, login, cron, alerts } =
+        previews.clone();
+    PreviewSettingsChange {
+        inherit: Some(inherit),
+        source: Some(source.or(fork.then(|| app.name.clone())).map(String::from).unwrap_or_default()),
+        service: Some(service),
+        scrub: Some(scrub),
+        seed: Some(seed),
+        max: Some(max),
+        idle_s: Some(idle_s),
+        lifetime_s: Some(lifetime_s),
+        login: Some(login),
+        cron: Some(cron),
+        alerts: Some(alerts),
+        ..PreviewSettingsChange::default()
+    }
+}
+
 pub(crate) fn new_task(task: &TaskSettings) -> NewTask {
     let TaskSettings { command, schedule, process_type, resources, volumes, overlap, parts, parallel, retries } =
         task.clone();
@@ -311,36 +330,9 @@ impl Items<'_> {
                 let settings = StandbySettings { host: None, max_loss_s: Some(*loss_s) };
                 volumes::standbys::set(controller, &self.call(&[volume]), &settings).map(drop)
             }
+            Item::Audience(part) => changes::audience::set(controller, self.call.into(), &app.id, || Ok(part.clone())),
             Item::Previews(previews) => {
-                let ProjectPreviews {
-                    inherit,
-                    fork,
-                    source,
-                    service,
-                    scrub,
-                    seed,
-                    max,
-                    idle_s,
-                    lifetime_s,
-                    login,
-                    cron,
-                    alerts,
-                } = (**previews).clone();
-                let change = PreviewSettingsChange {
-                    inherit: Some(inherit),
-                    source: Some(source.or(fork.then(|| app.name.clone())).map(String::from).unwrap_or_default()),
-                    service: Some(service),
-                    scrub: Some(scrub),
-                    seed: Some(seed),
-                    max: Some(max),
-                    idle_s: Some(idle_s),
-                    lifetime_s: Some(lifetime_s),
-                    login: Some(login),
-                    cron: Some(cron),
-                    alerts: Some(alerts),
-                    ..PreviewSettingsChange::default()
-                };
-                endpoints::previews::set(controller, &self.call(&[]), &change).map(drop)
+                endpoints::previews::set(controller, &self.call(&[]), &preview_change(app, previews)).map(drop)
             }
         }
     }
@@ -361,7 +353,13 @@ impl Items<'_> {
             Item::HostTimeout(kind, _) => self.host_timeout(kind.as_ref(), None),
             Item::Standby(volume, _) => volumes::standbys::delete(controller, &self.call(&[volume])).map(drop),
             Item::Previews(_) => endpoints::previews::turn_off(controller, &self.call(&[])).map(drop),
-            Item::Strategy(_) | Item::DeployTimeout(_) | Item::Rollout(_) | Item::Keep(_) => Ok(()),
+            Item::Strategy(_) | Item::DeployTimeout(_) | Item::Rollout(_) | Item::Keep(_) | Item::Audience(_) => Ok(()),
         }
     }
+}
+
+/// The release that a plan's targets are tried on.
+pub(crate) fn empty_release(app: &App) -> types::app::Release {
+    serde_json::from_value(serde_json::json!({ "id": "planned", "app_id": app.id }))
+        .expect("all other fields have defaults")
 }

@@ -137,12 +137,13 @@ impl<'a> Attempt<'a> {
                 Ok((default.iter().fold(Change::new(), remove), ()))
             })?;
         }
-        if let Some(requested) = &self.new.default_route
-            && let Some(route) = records::routes::of_app(&self.controller.store, self.app)?.first()
-        {
+        let own = records::routes::of_app(&self.controller.store, self.app)?.into_iter().next();
+        if let (Some(requested), Some(route)) = (&core::own_route(self.new), &own) {
             let call = self.call.with_params(&[self.app.id.as_str(), route.kind.as_str(), route.id.as_str()]);
-            let updated = self.renamed(requested).and_then(|new| routes::update(self.controller, &call, &new));
-            self.optional(ImportPart::Route, &route.to_string(), updated)?;
+            match self.renamed(requested).and_then(|new| routes::update(self.controller, &call, &new)) {
+                Err(error) if core::is_guarded(requested) => return Err(error),
+                updated => self.optional(ImportPart::Route, &route.to_string(), updated)?,
+            }
         }
         for requested in &self.new.routes {
             let created = self.renamed(requested).and_then(|new| routes::create(self.controller, &self.call, &new));
@@ -151,6 +152,17 @@ impl<'a> Attempt<'a> {
                 _ => format!("{}{}", requested.domain, requested.path),
             };
             self.optional(ImportPart::Route, &name, created)?;
+        }
+        // The routes of guarded paths are for the original's host names, and the copy's own URL has the same paths.
+        let Some(own) = own else { return Ok(()) };
+        for requested in self.new.routes.iter().filter(|route| route.path.len() > 1 && core::is_guarded(route)) {
+            let new = NewRoute { domain: own.domain.clone(), ..self.renamed(requested)? };
+            let known = records::routes::of_domain(&self.controller.store, &own.domain)?;
+            if known.iter().any(|route| route.service.as_str() == new.service)
+                && known.iter().all(|route| route.path != new.path)
+            {
+                routes::create(self.controller, &self.call, &new)?;
+            }
         }
         Ok(())
     }

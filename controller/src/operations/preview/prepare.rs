@@ -230,3 +230,48 @@ fn scrubbed_volumes(
     }
     Ok(mounts)
 }
+
+/// The datastores and volumes of which a new preview of `parent` gets a copy, in words.
+pub(crate) fn copies(
+    controller: &Controller,
+    parent: &App,
+    source: &App,
+    settings: &types::preview::PreviewSettings,
+) -> Result<Vec<String>, ApiError> {
+    let store = &controller.store;
+    let is_project = types::compose::home_of(parent).is_some();
+    let apps = if is_project { crate::records::protection::environment(store, source)? } else { vec![source.clone()] };
+    let is_scrubber = |app: &&App| app.meta.get(types::compose::META_SERVICE) == Some(&settings.service);
+    let mut scrubber = None;
+    // `None` stands for all volumes.
+    let mut mounted = None;
+    if !is_project {
+        let release = first_release(controller, parent, &Model::sealed(controller, &parent.id)?, Map::new())?;
+        let pairs = volume_pairs(parent, &release, &Model::sealed(controller, &source.id)?);
+        mounted = Some(Vec::from_iter(pairs.into_iter().map(|(_, from)| from)));
+    } else if let (Some(app), false) = (apps.iter().find(is_scrubber), settings.scrub.is_empty()) {
+        let mounts = super::project::reachable(controller, &Model::sealed(controller, &app.id)?)?;
+        mounted = Some(Vec::from_iter(mounts.into_iter().map(|mount| mount.volume)));
+        scrubber = Some(&app.id);
+    }
+    let mut found = Vec::new();
+    for app in &apps {
+        for resource in crate::records::resources::of_app(store, &app.id)?.into_iter().map(|row| row.value) {
+            let is_copied = (!is_project || resource.apps.first() == Some(&app.id))
+                && scrubber.is_none_or(|id| resource.apps.contains(id));
+            let kind = PROVIDERS.get(store, &[resource.provider.as_str()])?.and_then(|row| row.value.built_in());
+            if let (Some(kind), true) = (kind, is_copied) {
+                found.push(format!("{} {:.8} of {}", kind.as_str(), resource.id.as_str(), app.name));
+            }
+        }
+        for (volume, row) in api::cell::volumes_of(store, &app.id)? {
+            let name = volume.within(&app.id);
+            let is_kept =
+                !row.value.unwanted && !row.value.is_disposable(volume.as_str()) && app.volume_for(name) == name;
+            if is_kept && mounted.as_ref().is_none_or(|mounted| mounted.contains(&volume)) {
+                found.push(format!("volume {name} of {}", app.name));
+            }
+        }
+    }
+    Ok(found)
+}

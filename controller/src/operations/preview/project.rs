@@ -43,7 +43,7 @@ fn counterpart(controller: &Controller, group: &App, service: &str, source: &App
 }
 
 /// The volumes that one job of a service can have whole and writable.
-fn reachable(controller: &Controller, model: &Model) -> Result<Vec<VolumeMount>, ApiError> {
+pub(super) fn reachable(controller: &Controller, model: &Model) -> Result<Vec<VolumeMount>, ApiError> {
     let (mut mounts, mut host) = (Vec::<VolumeMount>::new(), None);
     for (release, kind) in
         model.release.iter().flat_map(|release| release.processes.keys().map(move |kind| (release, kind)))

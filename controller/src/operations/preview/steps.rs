@@ -32,6 +32,13 @@ pub(super) struct Model {
 }
 
 impl Model {
+    /// An app without its resources, and with its variables left sealed.
+    pub(super) fn sealed(controller: &Controller, id: &types::AppId) -> Result<Model, ApiError> {
+        let app = controller.app(id.as_str())?.value;
+        let release = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?.map(|row| row.value);
+        Ok(Model { app, release, resources: Vec::new() })
+    }
+
     pub(super) fn read(controller: &Controller, id: &AppId) -> Result<Model, ApiError> {
         let app = controller.app(id.as_str())?.value;
         let release = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
@@ -103,7 +110,7 @@ pub(super) fn scrub(
         Some(Job { exit_status: Some(0), .. }) => Ok(()),
         Some(job) => {
             let reason = job.reason.unwrap_or_else(|| "it ended".to_owned());
-            let log = format!("`slipway log --app {}` has its output", app.name);
+            let log = format!("`slipway log --app {}` shows its output to those who may deploy the parent", app.name);
             Err(ApiError::new(Code::DeployFailed, format!("the scrub command failed: {reason}; {log}")))
         }
         None => Err(ApiError::retryable(Code::Timeout, "the scrub command has not ended")),

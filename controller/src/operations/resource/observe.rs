@@ -95,8 +95,8 @@ impl Snapshot {
     /// The change to each app's variables.
     pub(super) fn edit(&self) -> Edit<'_> {
         match self.record.operation.action {
-            ResourceAction::Add => Edit::Set(&self.env),
-            ResourceAction::Remove => Edit::Unset(&self.env),
+            ResourceAction::Add | ResourceAction::Attach => Edit::Set(&self.env),
+            ResourceAction::Remove | ResourceAction::Detach => Edit::Unset(&self.env),
             ResourceAction::Rotate => {
                 Edit::Replace { old: &self.env, new: self.credentials.as_ref().unwrap_or(&self.env) }
             }

@@ -6,7 +6,7 @@ use controller_core::resource_operation::{Cause, Step};
 use stdx::IntoTree as _;
 use types::datastore::Status;
 use types::provider::Resource;
-use types::resource_operation::{OperationDeployment, OperationPhase};
+use types::resource_operation::{OperationDeployment, OperationPhase, ResourceAction};
 use types::{ApiError, Code, Fault};
 
 use super::observe::{Snapshot, TargetApp};
@@ -41,6 +41,9 @@ pub(super) fn store_step(controller: &Controller, snapshot: &Snapshot) -> Result
                 change = resources::part(&controller.store, change, &mut resource, &app)?;
             }
             Ok(operation::enter(put_detached(change, resource), record, OperationPhase::Deleting))
+        }
+        (Step::Detach, Some(mut resource)) => {
+            Ok(finish(resources::detach(&controller.store, &mut resource, &record.operation.app)?, snapshot))
         }
         (Step::Undo(cause), _) => undo(controller, snapshot, explain(controller, snapshot, cause)),
         (Step::Fail(cause), _) => Ok(fail(snapshot, explain(controller, snapshot, cause))),
@@ -118,6 +121,9 @@ pub(super) fn fail(snapshot: &Snapshot, error: ApiError) -> Change {
         _ if snapshot.credentials.is_some() && is_in_service || snapshot.step == Step::RevokeCredentials => {
             error.also("the old credentials are still valid; `slipway resource rotate` continues the rotation")
         }
+        _ if record.operation.action == ResourceAction::Attach && is_in_service => error.also(
+            "the resource is attached without its variables; run the command again, or `slipway resource detach`",
+        ),
         _ => error,
     };
     // Repeating the request returns this operation again.

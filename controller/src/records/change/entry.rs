@@ -2,21 +2,25 @@
 
 use api::controller::AuditEntry;
 use api::objects::RESOURCES;
-use api::users::{TRACES, Trace};
+use api::users::Trace;
+use stdx::IntoTree as _;
 use store_client::{StoreClient, Txn};
 use types::access::Principal;
 use types::app::{App, Event};
+use types::harm::HarmKind;
 use types::{ApiError, AppId};
 
-use super::wording;
-use crate::records::ids::digest;
+use super::{author, wording};
 use crate::records::lookup::find_app_by_id;
 
 /// The further apps under which one entry is filed.
 const OTHER_APPS_MAX: usize = 16;
 
 /// The types of the objects that go on working for somebody after they have left.
-const TRACED: [&str; 3] = ["sink", "alert_destination", "connection"];
+const TRACED: [&str; 6] = ["sink", "alert_destination", "connection", "registry", "provider", "trusted_proxies"];
+
+/// The length of an entry's details.
+const DETAILS_CHARS_MAX: usize = 700;
 
 /// The parts of an audit entry that do not follow from the request and the events.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +31,10 @@ pub(crate) struct Remarks {
     pub(crate) changed: Vec<String>,
     /// The words, in place of the endpoint's phrase.
     pub(crate) action: Option<String>,
+    /// The settings that changed, or the command that was run.
+    pub(crate) details: Vec<String>,
+    /// The lasting things that the caller has set up, each with its kind and its app.
+    pub(crate) authored: Vec<(&'static str, String, Option<AppId>)>,
     /// The secrets that the caller gets.
     pub(crate) secret: Option<String>,
     pub(crate) refused: Option<String>,
@@ -68,9 +76,6 @@ pub(super) fn build(
     other_apps.retain(|other| Some(other) != app.as_ref());
     let at = os::clock::wall().to_string();
 
-    let holder = by.origin.ownership.user_id.as_ref().map(|id| id.as_str());
-    let holder =
-        holder.or(by.origin.credential.as_ref().filter(|_| by.name.starts_with("token ")).map(|id| id.as_str()));
     let secret = remarks.secret.or_else(|| wording::secret(&request)).filter(|_| remarks.refused.is_none());
     // Previews come and go, and their secrets are those that they inherit.
     let secret = secret.map(|secret| match owners.first().and_then(|app| app.preview.as_ref()) {
@@ -78,21 +83,39 @@ pub(super) fn build(
         None => ("secret", secret, app.clone()),
     });
     let set_up = events.iter().filter(|event| TRACED.contains(&event.object_type.as_str()));
-    let traces =
-        set_up.map(|event| (event.object_type.as_str(), event.object_id.clone(), event.app.clone())).chain(secret);
-    for (holder, (kind, object, app)) in holder.into_iter().cycle().zip(traces) {
-        let key = digest(&format!("{kind} {} {object}", api::indexes::app_key(app.as_ref())));
-        let trace = Trace { kind: kind.to_owned(), object, app, app_name: None, at: at.clone() };
-        txn = TRACES.put_in(txn, &[holder, &key[..24]], &trace);
+    let mut traces =
+        Vec::from_iter(set_up.map(|event| (event.object_type.as_str(), event.object_id.clone(), event.app.clone())));
+    if by.origin.harms.iter().any(|harm| harm.kind == HarmKind::Exposes) && remarks.authored.is_empty() {
+        traces.push(("exposure", String::new(), app.clone()));
     }
-
+    traces.extend(remarks.authored);
+    if let Some(holder) = author::holder(by) {
+        let creator = if traces.is_empty() { None } else { author::creator(store, holder)? };
+        for (kind, object, app) in traces.into_iter().chain(secret) {
+            let trace = Trace { kind: kind.to_owned(), object, app, app_name: None, at: at.clone() };
+            txn = author::put(txn, holder, &trace);
+            // The jobs of a service token are the team's work, which a removal lists and does not stop.
+            if let (Some(creator), false) = (&creator, matches!(kind, "secret" | "job")) {
+                txn = author::put(txn, creator, &trace);
+            }
+        }
+    }
+    let mut action = remarks.action.unwrap_or_else(|| wording::action(&request, events));
+    for remark in by.origin.harms.iter().map(|harm| &harm.remark).filter(|remark| !remark.is_empty()).into_set() {
+        action = format!("{action} ({remark})");
+    }
+    if !remarks.details.is_empty() {
+        // A user's text must not become the name of an app.
+        let details = remarks.details.join(", ").replace(wording::APP, "{ app }");
+        action = format!("{action}: {}", os::text::printable(&details, DETAILS_CHARS_MAX));
+    }
     let objects = events.iter().map(|event| format!("{} {}", event.object_type, event.object_id));
     let entry = AuditEntry {
         id: 0,
         at,
         by: by.name.clone(),
         user: by.origin.ownership.user.clone(),
-        action: remarks.action.unwrap_or_else(|| wording::action(&request, events)),
+        action,
         request,
         app,
         app_name: owners.into_iter().next().map(|app| app.name),

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use api::cell::PRESENCE;
+use api::discovery::OBSERVERS;
 use api::paths::host_socket_of;
+use api::releases::CONTROLLER_FORMATS;
 use rpc::{CallError, Client};
+use types::host::VISITORS_FORMAT;
 use types::{ApiError, Fault, HostId};
 
 use crate::records::state::Controller;
@@ -47,6 +50,32 @@ pub(crate) fn need_failover(store: &store_client::StoreClient, feature: &str) ->
 /// The same for [`api::cell::Presence::has_users`]. An earlier version would ignore the limits that such a feature sets.
 pub(crate) fn need_users(store: &store_client::StoreClient, feature: &str) -> Result<(), ApiError> {
     need(store, feature, |presence| presence.has_users)
+}
+
+/// Refuse `feature` until every host, router and controller reads [`VISITORS_FORMAT`]. A host that is down counts, since it would
+/// return with a router that admits everybody.
+pub(crate) fn need_visitors(controller: &Controller, feature: &str) -> Result<(), ApiError> {
+    let store = &controller.store;
+    let mut earlier = api::cell::HOSTS
+        .select(store, |row| (row.value.store_format < VISITORS_FORMAT).then(|| format!("host {}", row.id)))?;
+    earlier.extend(
+        OBSERVERS
+            .select(store, |row| (row.value.store_format < VISITORS_FORMAT).then(|| format!("router {}", row.id)))?,
+    );
+    for job in CONTROLLER_FORMATS.select(store, |row| (row.value < VISITORS_FORMAT).then_some(row.id))? {
+        if controller.view.all(store)?.iter().any(|running| running.id.as_str() == job) {
+            earlier.push(format!("controller {job}"));
+        }
+    }
+    match earlier.first() {
+        Some(part) => {
+            let error = Fault::VersionsDiffer.error(format!("{part} has a version that would ignore {feature}"));
+            Err(error.hint(
+                "finish the upgrade of the cluster first; a host that is gone for good needs `slipway host remove`",
+            ))
+        }
+        None => Ok(()),
+    }
 }
 
 fn need(

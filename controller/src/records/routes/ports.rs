@@ -33,7 +33,7 @@ pub(crate) fn published(store: &StoreClient) -> Result<std::collections::BTreeSe
     Ok(ports)
 }
 
-fn host_ports(release: &Release) -> impl Iterator<Item = u16> {
+pub(crate) fn host_ports(release: &Release) -> impl Iterator<Item = u16> {
     release.processes.values().flat_map(|spec| &spec.ports).filter_map(|port| port.host_port)
 }
 

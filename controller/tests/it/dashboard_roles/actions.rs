@@ -17,7 +17,8 @@ use crate::world::LIMIT;
 use crate::world::dashboard::{field, quoted};
 
 /// The actions that need a person or another site, and that no token can do. `people.js` and `github.js` in `testbed/browser` do them.
-const NEED_MORE: [&str; 7] = [
+const NEED_MORE: [&str; 8] = [
+    "/account/provider/link",
     "/account/passkeys/start",
     "/account/passkeys/add",
     "/account/passkeys/:passkey/remove",
@@ -220,6 +221,11 @@ fn domains(trial: &mut Trial<'_>) {
     let remove = trial.target("/apps/blog/domains", "role.example.test");
     trial.works(AppAdmin, &remove.replace("/remove", "/login"), &[("login", "on"), ("exempt", "/up")]);
     trial.works(AppAdmin, &remove, &[("confirm", "role.example.test")]);
+    trial.works(
+        AppAdmin,
+        "/apps/blog/domains/visitors",
+        &[("deny", "192.0.2.1"), ("login", "off"), ("old_login", "off")],
+    );
     trial.works(AppAdmin, "/apps/blog/maintenance/on", &[]);
 }
 
@@ -293,6 +299,9 @@ fn access(trial: &mut Trial<'_>) {
     trial.works(ClusterAdmin, "/people/invite", &[("name", "lee"), ("role", "app-read"), ("apps", "shop-web")]);
     trial.works(AppAdmin, "/people/lee/grant", &[("role", "app-deploy"), ("apps", "blog")]);
     trial.works(AppAdmin, "/people/lee/revoke", &[("apps", "blog")]);
+    crate::people::join(world, "lee", AppRead, &["blog"]);
+    let passkey = world.client.call(&api::controller::USER, &["lee"], &()).unwrap().user.passkeys.remove(0).id;
+    trial.works(ClusterAdmin, &format!("/people/lee/sign-ins/{passkey}/remove"), &[]);
     trial.works(ClusterAdmin, "/people/lee/remove", &[("confirm", "lee")]);
     trial.works(AppRead, "/access/tokens/add", &[("name", "role-token"), ("role", "app-read"), ("apps", "blog")]);
     trial.works(AppRead, &trial.target("/access", "role-token"), &[("confirm", "role-token")]);

@@ -106,6 +106,8 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         | BackupObject::Network(_)
         | BackupObject::LogRetention(_)
         | BackupObject::RouteTimeouts(_)
+        | BackupObject::TrustedProxies(_)
+        | BackupObject::Traces { .. }
         | BackupObject::NameServers { .. }
         | BackupObject::Oidc(_)
         | BackupObject::GithubApp(_)

@@ -86,7 +86,8 @@ struct Seen {
 fn write_objects(task: &Task<'_>, path: &Path) -> Result<Seen> {
     let mut seen = Seen::default();
     let mut out = BufWriter::new(File::create(path).map_err(failed("write the objects"))?);
-    for object in task.options.controller().lines(&endpoints::BACKUP_OBJECTS, &[], &[], &())? {
+    let format = types::host::STORE_FORMAT.to_string();
+    for object in task.options.controller().lines(&endpoints::BACKUP_OBJECTS, &[], &[("format", &format)], &())? {
         let object = object?;
         seen.blobs.extend(selection::blobs(&object).into_iter().cloned());
         match &object {

@@ -142,6 +142,15 @@ pub enum BackupObject {
     LogRetention(crate::logs::LogRetention),
     /// The routers' timeouts of client connections.
     RouteTimeouts(types::route::ClientTimeouts),
+    /// The proxies that the routers trust.
+    TrustedProxies(types::route::TrustedProxies),
+    /// Objects that a user or a token has set up, and secrets that they have read.
+    Traces {
+        /// The id of the user or the token.
+        holder: String,
+        /// Some of their traces.
+        traces: Vec<crate::users::Trace>,
+    },
     /// The domains for which the hosts are name servers.
     NameServers {
         /// The domains.

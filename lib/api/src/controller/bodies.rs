@@ -37,6 +37,9 @@ pub struct NewApp {
     /// Retention settings; 0 resets a field to the cluster's setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<Retention>,
+    /// The visitors that a new app admits. An update ignores it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub visitors: Option<types::audience::Audience>,
 }
 
 /// A request to change an app's metadata.
@@ -663,6 +666,9 @@ pub struct StatusDetail {
     /// The controller job that runs deployments, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<JobId>,
+    /// The newest format of stored data that the controller knows; 0 for one from before the third.
+    #[serde(default)]
+    pub store_format: u32,
 }
 
 /// A new name for an app.

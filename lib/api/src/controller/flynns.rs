@@ -101,6 +101,9 @@ pub struct DomainMigration {
     /// Completion time (RFC 3339); absent while in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<String>,
+    /// The consequences of a change for passkeys and for the identity provider.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// The TLS identity of the API.

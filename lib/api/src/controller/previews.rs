@@ -22,6 +22,12 @@ pub struct Previews {
     pub source_name: Option<AppName>,
     /// The previews, by branch.
     pub previews: Vec<PreviewSummary>,
+    /// The datastores and volumes of which a new preview gets a copy.
+    #[serde(default)]
+    pub copies: Vec<String>,
+    /// The visitors that a new preview admits, by these settings and by its parent's. For a project it has each service.
+    #[serde(default)]
+    pub visitors: std::collections::BTreeMap<String, types::audience::Audience>,
     /// A new password. It is returned only by the request that generates it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<Confidential>,

@@ -20,6 +20,9 @@ pub struct Confirmation {
     pub id: String,
     /// The action, such as `delete app shop`.
     pub action: String,
+    /// The parts of the action, by their digests. The confirmation also covers a request with only some of them.
+    #[serde(default)]
+    pub parts: types::app::Map,
     /// The apps that it affects. Confirming needs the role `app-admin` for all of them, or `cluster-admin` if there are none.
     pub apps: Vec<AppId>,
     /// The caller that wants it.
@@ -44,4 +47,11 @@ impl Confirmation {
 pub struct HostPortRule {
     /// Whether it is that of a TCP route on the same port. Otherwise `app-deploy` is enough.
     pub restricted: bool,
+}
+
+/// The switch between the permissions of new clusters and those of earlier versions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Strictness {
+    /// Whether those of new clusters apply.
+    pub strict: bool,
 }

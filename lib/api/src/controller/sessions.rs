@@ -177,6 +177,9 @@ pub struct OidcSignIn {
     pub code: Confidential,
     /// The PKCE verifier.
     pub verifier: Confidential,
+    /// The code of an invitation link. The account is then linked to that invitation's user, whatever its address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub invitation: Option<Confidential>,
     /// A description of the browser.
     #[serde(default)]
     pub client: String,

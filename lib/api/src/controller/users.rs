@@ -77,7 +77,7 @@ pub struct RoleChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewUser {
-    /// The user's name. With a verified e-mail address as the name, they can also sign in through the OpenID provider.
+    /// The user's name.
     pub name: String,
     /// A role to give.
     pub role: Option<Role>,
@@ -85,6 +85,9 @@ pub struct NewUser {
     pub apps: Vec<String>,
     /// `ADDRESS:PORT` of the API for `slipway login`. Default: the dashboard's host name.
     pub address: Option<String>,
+    /// Whether the user's passkeys and their link to the OpenID provider are removed, with the sessions of both.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reset: bool,
 }
 
 /// A request to sign a browser in to an app. The router puts both values into its redirect to the dashboard.
@@ -165,6 +168,24 @@ pub struct Holdings {
     pub invited: Vec<String>,
     /// The sinks, alert destinations and connections that were set up, and the secrets that were read.
     pub traces: Vec<Trace>,
+    /// All objects that were set up and that still exist, also in the trash.
+    pub objects: Vec<Authored>,
+    /// The operations and one-off jobs that a removal has ordered to stop.
+    pub stopped: Vec<String>,
+}
+
+/// An object that outlasts its author.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Authored {
+    /// Its kind, such as `task` or `route`.
+    pub kind: String,
+    /// The object in words, with its app.
+    pub description: String,
+    /// The command that ends it, or that shows it if none does.
+    pub command: String,
+    /// Whether its app is in the trash. It works again after an undelete, and so does the command.
+    pub is_in_trash: bool,
 }
 
 /// A user with their holdings.

@@ -548,6 +548,14 @@ faults! {
         ConfirmationRequired = "confirmation_required", Forbidden,
             "No token can destroy the data of a protected app, or obtain the means to do so, by itself.",
             ["open the link in the error, confirm there, and repeat the request", "root on a host needs no confirmation"];
+        /// The request would destroy or expose something, and its client has not accepted that.
+        ConsentRequired = "consent_required", PreconditionFailed,
+            "The command had no terminal at which to ask, or the consequences have changed since it asked. Nothing was changed.",
+            ["read the consequences, and repeat the command; --yes accepts them"];
+        /// A user's way to sign in needs a look.
+        SignInDoubtful = "sign_in_doubtful", Conflict,
+            "An account at the identity provider was linked by its e-mail address alone, or the user's passkeys are for another host name.",
+            ["`slipway user show NAME` has the details, and `slipway user invite NAME --reset` replaces all ways to sign in"];
         /// The token does not exist.
         TokenNotFound = "token_not_found", NotFound,
             "The name is mistyped, or the token was revoked.",
@@ -811,13 +819,21 @@ faults! {
         Maintenance = "maintenance", Unavailable,
             "HTTP 503. The route's policy sets `maintenance`.",
             ["try again later; the app's owner can end maintenance mode with `slipway maintenance off`"];
+        /// The app does not admit the client's address.
+        AddressRefused = "address_refused", Forbidden,
+            "HTTP 403, or a closed TCP connection. The address is denied or not allowed, or the route is a TCP route of an app with a login or a password.",
+            ["`slipway route visitors` shows who is admitted", "behind a proxy or a CDN, name it with `slipway route proxies --trust RANGES`"];
+        /// A guard of an app does not cover all ways to it.
+        GuardIncomplete = "guard_incomplete", Conflict,
+            "A route, a preview or a host port admits visitors that the app or another of its routes refuses.",
+            ["`slipway route visitors` lists every address with its guard, and sets one guard for all routes"];
         /// The route requires a password.
         PasswordRequired = "password_required", Unauthorized,
-            "HTTP 401. The route's policy sets `password_sha256`, as previews with a password do.",
+            "HTTP 401. The app or its route has a password; `slipway route visitors` shows which.",
             ["send the password by basic authentication, with any user name"];
         /// The route requires a login.
         LoginRequired = "login_required", Unauthorized,
-            "HTTP 401. The route's policy sets `login`, and the request has no valid cookie or token.",
+            "HTTP 401. The app or its route has a login, and the request has no valid cookie or token.",
             ["open the address in a browser that accepts cookies, or send a token as `Authorization: Bearer TOKEN`"];
         /// The route's login does not admit the request.
         LoginRefused = "login_refused", Forbidden,

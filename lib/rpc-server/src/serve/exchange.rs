@@ -23,6 +23,8 @@ pub(super) const WRITE_STALL: Duration = Duration::from_secs(60);
 pub struct Exchange<'a> {
     wire: &'a mut Option<Wire<UnixStream>>,
     body: BodyReader,
+    /// The body, between [`Exchange::peek_json`] and its next read as JSON.
+    peeked: Option<Vec<u8>>,
     expects_continue: bool,
     /// A response to HEAD has no body, even for an error: the client would read it as the next response.
     wants_content: bool,
@@ -90,6 +92,7 @@ impl<'a> Exchange<'a> {
         Ok(Exchange {
             wire,
             body,
+            peeked: None,
             expects_continue,
             wants_content,
             demands_login: false,
@@ -115,12 +118,27 @@ impl<'a> Exchange<'a> {
     /// # Errors
     /// If it is too large or does not deserialize to `Q`; the message names the field.
     pub fn json_body<Q: DeserializeOwned>(&mut self) -> Result<Q, ApiError> {
-        let body = read_bounded(&mut self.body(), BODY_BYTES_MAX)?;
+        let value = self.peek_json();
+        self.peeked = None;
+        value
+    }
+
+    fn whole_body(&mut self) -> Result<Vec<u8>, ApiError> {
+        self.peeked.take().map_or_else(|| read_bounded(&mut self.body(), BODY_BYTES_MAX), Ok)
+    }
+
+    /// The body as JSON, which can then be read as JSON once more.
+    ///
+    /// # Errors
+    /// As [`Exchange::json_body`].
+    pub fn peek_json<Q: DeserializeOwned>(&mut self) -> Result<Q, ApiError> {
+        let body = self.whole_body()?;
+        let body = self.peeked.insert(body);
         if body.is_empty() {
             return read(b"null").or_else(|_| read(b"{}")).map_err(|error| missing_body(&error));
         }
         // Some clients send a JSON body with every request, also where none is expected.
-        read(&body).or_else(|error| read(b"null").map_err(|_| error))
+        read(body).or_else(|error| read(b"null").map_err(|_| error))
     }
 
     /// The body as JSON, after `check` has validated and possibly rewritten it.
@@ -131,8 +149,7 @@ impl<'a> Exchange<'a> {
         &mut self,
         check: impl Fn(&mut serde_json::Value) -> Result<(), ApiError>,
     ) -> Result<Q, ApiError> {
-        let body = read_bounded(&mut self.body(), BODY_BYTES_MAX)?;
-        let mut value = read(&body)?;
+        let mut value = read(&self.whole_body()?)?;
         check(&mut value)?;
         read(value.to_string().as_bytes())
     }

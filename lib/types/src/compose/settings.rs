@@ -52,6 +52,9 @@ pub struct ServiceSettings {
     /// Domains, paths and TCP ports, and the settings of the app's own URL.
     #[serde(skip_serializing_if = "is_default")]
     pub routes: Vec<RouteSettings>,
+    /// The visitors that all of its routes and previews admit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub visitors: crate::audience::AudienceSettings,
     /// The process types of an ordinary app.
     #[serde(skip_serializing_if = "is_default")]
     pub processes: BTreeMap<ProcessType, ProcessSettings>,

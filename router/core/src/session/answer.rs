@@ -56,6 +56,10 @@ pub(super) enum Fault {
     Overloaded,
     /// The route is in maintenance mode.
     Maintenance,
+    /// The client's address is not admitted, or is not known.
+    Address(Option<core::net::IpAddr>),
+    /// The route admits nobody.
+    Closed,
     /// The request lacks the route's password.
     Password,
     /// The route's login does not admit the request.
@@ -70,7 +74,7 @@ impl Fault {
     pub(super) fn status(self) -> u16 {
         match self {
             Fault::Bad(error) => error.status(),
-            Fault::Login(Denial::Role | Denial::Origin) => 403,
+            Fault::Login(Denial::Role | Denial::Origin) | Fault::Address(_) | Fault::Closed => 403,
             Fault::Password | Fault::Login(_) => 401,
             Fault::Method => 405,
             Fault::Misdirected => 421,
@@ -102,6 +106,7 @@ impl Fault {
             Fault::BackendTimeout => "backend_timeout",
             Fault::Overloaded => "overloaded",
             Fault::Maintenance => "maintenance",
+            Fault::Address(_) | Fault::Closed => "address_refused",
             Fault::Password => "password_required",
             Fault::Login(Denial::Role | Denial::Origin) => "login_refused",
             Fault::Login(_) => "login_required",
@@ -131,6 +136,9 @@ impl Fault {
             Fault::BackendTimeout => "the app did not respond in time".into(),
             Fault::Overloaded => "the router has more connections than it has memory for".into(),
             Fault::Maintenance => "the app is down for maintenance".into(),
+            Fault::Address(Some(client)) => format!("the app does not admit the address {client}"),
+            Fault::Address(None) => "the proxy in front has reported no valid address of the client".into(),
+            Fault::Closed => "the app is private, and this route admits nobody".into(),
             Fault::Password => "the app requires a password".into(),
             Fault::Login(Denial::Anonymous) => "the app requires a login".into(),
             Fault::Login(Denial::Token) => "the token is unknown, or has ended".into(),
@@ -155,6 +163,7 @@ impl Fault {
             Fault::Blocked => "see `slipway ps` for the reason",
             Fault::Starting => "try again in a few seconds; if this persists, see `slipway ps` and `slipway log`",
             Fault::Maintenance => "try again later",
+            Fault::Address(_) | Fault::Closed => "use a network that the app admits, or ask one of its admins",
             Fault::Password => "send it by basic authentication, with any user name",
             Fault::Login(Denial::Anonymous | Denial::Token) => {
                 "open it in a browser, or send a valid token as `Authorization: Bearer TOKEN`"

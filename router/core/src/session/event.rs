@@ -160,8 +160,8 @@ pub enum Event {
     TurnAway,
     /// The session's memory is needed: abort the exchange, with an error response if one can still be sent.
     Shed,
-    /// The exchange's login may have ended: abort it if [`Session::has_lost_login`].
-    LoginEnded,
+    /// Abort the exchange, because of [`Session::has_lost_access`].
+    AccessEnded,
 }
 
 /// Actions for the shell.

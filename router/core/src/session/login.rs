@@ -9,6 +9,7 @@ use data_encoding::BASE64URL_NOPAD;
 use http1::{Headers, Method, ResponseHead};
 use stdx::Instant;
 use types::access::Role;
+use types::audience::Audience;
 use types::login::{DASHBOARD_PATH, LoginCredential, RETURN_PATH, is_plain_path};
 use types::route::{APP_PARENT, is_localhost};
 
@@ -104,11 +105,8 @@ fn set_cookie(name: &str, value: &str, age_s: u64) -> String {
 }
 
 /// Whether a path needs no login. Servers disagree on where an odd one leads, so that always needs it.
-pub(super) fn is_exempt(entry: &Entry, path: &str) -> bool {
-    let covers = |prefix: &String| {
-        path.strip_prefix(prefix.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
-    entry.route().policy.login_exempt.iter().any(covers) && is_plain_path(path)
+pub(super) fn is_exempt(visitors: &Audience, path: &str) -> bool {
+    visitors.exempts(path) && is_plain_path(path)
 }
 
 /// Whether a secret can be sent to this host without crossing a network in clear text.
@@ -186,7 +184,7 @@ impl Session {
                 exchange.login = Some(credential);
                 return true;
             }
-            Err(_) if is_exempt(entry, &record.path) => return true,
+            Err(_) if is_exempt(&entry.admission.visitors, &record.path) => return true,
             Err(denial) => denial,
         };
         let headers = &exchange.head.headers;
@@ -261,8 +259,7 @@ impl Session {
     }
 
     /// Whether the exchange passed a login with a credential that has since ended, or lost its role.
-    #[must_use]
-    pub fn has_lost_login(&self) -> bool {
+    pub(super) fn has_lost_login(&self) -> bool {
         let Some(Exchange { login: Some(login), entry: Some(entry), .. }) = self.exchange.as_deref() else {
             return false;
         };

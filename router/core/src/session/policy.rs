@@ -11,21 +11,22 @@ use http1::{Headers, Method};
 use sha2::{Digest as _, Sha256};
 use stdx::Instant;
 use types::app::Map;
+use types::audience::Audience;
 use types::route::Policy;
 
 use super::answer::Fault;
 use super::exchange::Exchange;
 use super::login::{self, Secrets};
 use super::rewrite::add;
-use super::{Connection, Effect, Phase, Proto, Session};
-use crate::{BackendQuery, Entry, Found, RouteQuery};
+use super::{Connection, Effect, Phase, Proto, Record, Session};
+use crate::{BackendQuery, Entry, Found, RouteQuery, RoutingState};
 
 /// The cookie of sticky routes, up to its value.
 const COOKIE: &str = "slipway_backend=";
 
 /// Whether a request has the password that its route requires. The header is removed, so that the app cannot learn the password.
-fn take_password(policy: &Policy, headers: &mut Headers) -> bool {
-    let Some(required) = &policy.password_sha256 else { return true };
+fn take_password(visitors: &Audience, headers: &mut Headers) -> bool {
+    let Some(required) = &visitors.password_sha256 else { return true };
     let given = headers.get_str("authorization").and_then(|value| value.split_once(' '));
     let given = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"));
     let login = given.and_then(|(_, login)| BASE64.decode(login.trim().as_bytes()).ok()).unwrap_or_default();
@@ -92,8 +93,17 @@ impl Session {
         };
         (exchange.entry, record.entry) = (Some(Rc::clone(&entry)), Some(Rc::clone(&entry)));
         let policy = &entry.route().policy;
-        let needs_tls =
-            || policy.login && !login::is_private(exchange, &record.host) && !login::is_exempt(&entry, &record.path);
+        let visitors = &entry.admission.visitors;
+        if entry.admission.is_closed {
+            return self.answer(now, Fault::Closed, effects);
+        }
+        let client = exchange.client(record);
+        if !entry.admission.admits(client) {
+            return self.answer(now, Fault::Address(client), effects);
+        }
+        let needs_tls = || {
+            visitors.login && !login::is_private(exchange, &record.host) && !login::is_exempt(visitors, &record.path)
+        };
         if !exchange.wants.is_secure && (policy.https_only || needs_tls()) {
             if record.host.is_empty() {
                 return self.answer(now, Fault::Bad(http1::Error::HostMissing), effects);
@@ -111,10 +121,27 @@ impl Session {
         if exchange.head.method == Method::Options && !take_hop(&mut exchange.head.headers) {
             return self.reply(now, 200, ("Allow", super::answer::METHODS), "", effects);
         }
-        let secrets = Secrets::take(&mut exchange.head.headers, policy.login);
-        if !policy.login || self.pass_login(now, &entry, secrets, effects) {
+        let secrets = Secrets::take(&mut exchange.head.headers, visitors.login);
+        if !visitors.login || self.pass_login(now, &entry, secrets, effects) {
             self.admit(now, &entry, effects);
         }
+    }
+
+    /// Whether the exchange was admitted, and would now be refused.
+    #[must_use]
+    pub fn has_lost_access(&self, routing: &RoutingState) -> bool {
+        let (Some(exchange), Some(record), Some(query)) = (self.exchange.as_deref(), &self.record, self.route_query())
+        else {
+            return false;
+        };
+        let (Some(entry), true) = (&exchange.entry, exchange.has_entered) else { return false };
+        let admission = routing.admission(entry, query);
+        let visitors = &admission.visitors;
+        let password = &visitors.password_sha256;
+        !admission.admits(exchange.client(record))
+            || (password.is_some() && *password != entry.admission.visitors.password_sha256)
+            || (visitors.login && exchange.login.is_none() && !login::is_exempt(visitors, &record.path))
+            || (visitors.login && self.has_lost_login())
     }
 
     /// Applies the route's limits and request headers, and asks for a backend.
@@ -122,7 +149,7 @@ impl Session {
         let (Some(exchange), Some(record)) = (&mut self.exchange, &self.record) else { return };
         let policy = &entry.route().policy;
         let entered = match policy.maintenance {
-            _ if !take_password(policy, &mut exchange.head.headers) => Err(Fault::Password),
+            _ if !take_password(&entry.admission.visitors, &mut exchange.head.headers) => Err(Fault::Password),
             true => Err(Fault::Maintenance),
             false if exchange.is_too_large() => Err(Fault::TooLarge),
             false => entry.guard.enter(now, record.client).map_err(Fault::Guarded),
@@ -154,6 +181,11 @@ impl Session {
 }
 
 impl Exchange {
+    /// The address that lists are compared with, unless a trusted proxy has reported something that is none.
+    fn client(&self, record: &Record) -> Option<core::net::IpAddr> {
+        if self.wants.is_client_unknown { None } else { Some(record.client) }
+    }
+
     pub(super) fn policy(&self) -> Option<&Policy> {
         self.entry.as_ref().map(|entry| &entry.route().policy)
     }
@@ -181,7 +213,10 @@ impl Exchange {
             add(headers, "Strict-Transport-Security", format!("max-age={seconds}"));
         }
         // A cache in front of the routers would serve the response to strangers.
-        if self.login.is_some() {
+        let has_guard = |visitors: &Audience| visitors.password_sha256.is_some() || !visitors.allow.is_empty();
+        if self.login.is_some()
+            || (self.has_entered && self.entry.as_ref().is_some_and(|entry| has_guard(&entry.admission.visitors)))
+        {
             add(headers, "Cache-Control", "private");
         }
         impose(&policy.response_headers, headers);

@@ -45,6 +45,8 @@ pub(super) struct Wants {
     pub(super) is_proxied: bool,
     /// The client address reported by that proxy.
     pub(super) client: Option<IpAddr>,
+    /// Whether that proxy has reported something that is no address.
+    pub(super) is_client_unknown: bool,
     /// Connection names fields, which may be among them (RFC 9110 7.6.1).
     pub(super) drops_trailers: bool,
 }
@@ -119,8 +121,9 @@ pub(super) fn request(
         add(headers, "Connection", "Upgrade");
         add(headers, "Upgrade", upgrade);
     }
-    let client = forwarded_headers.client.and_then(|forwarded| settings.proxies.client(&forwarded));
-    Wants { keep_alive, upgrade, is_secure, is_proxied, client, drops_trailers }
+    let client = forwarded_headers.client.as_ref().and_then(|forwarded| settings.proxies.client(forwarded));
+    let is_client_unknown = forwarded_headers.client.is_some() && client.is_none();
+    Wants { keep_alive, upgrade, is_secure, is_proxied, client, is_client_unknown, drops_trailers }
 }
 
 /// Whether a client may set a field with this name.

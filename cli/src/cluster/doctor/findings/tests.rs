@@ -152,3 +152,19 @@ fn probes_that_time_out_are_unknown_and_leave_a_known_problem_standing() {
     assert_eq!(findings(ProbeOutcome::Skipped), expected);
     assert_eq!(Finding::from(condition(Fault::CheckUnknown, Severity::Warning)).weight, Weight::Unknown);
 }
+
+#[test]
+fn gaps_in_guards_and_doubtful_links_are_notes_with_their_remedies() {
+    let access = api::controller::AccessReview {
+        apps: vec!["open; guard it".into()],
+        users: vec!["linked; reset it".into()],
+        strict: true,
+    };
+    let found = judge(&Seen { access: Some(access), ..well() });
+    let found =
+        Vec::from_iter(found.iter().map(|one| (testkit::codes::record(one.code), one.weight, one.todo[0].as_str())));
+    assert_eq!(
+        found,
+        [(Fault::GuardIncomplete, Weight::Note, "guard it"), (Fault::SignInDoubtful, Weight::Note, "reset it")]
+    );
+}

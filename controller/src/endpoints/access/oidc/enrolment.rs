@@ -10,9 +10,27 @@ use crate::records::change::now_text;
 use crate::records::ids::digest;
 use crate::records::users::{self, rules};
 
-/// Whether a sign-in links an account to a user who exists.
-pub(super) fn links(old: &UserRecord, identity: &Identity) -> bool {
-    old.identity.as_ref().is_none_or(|own| own.issuer != identity.issuer)
+/// An account in the words of the audit log.
+pub(super) fn account(identity: &Identity) -> String {
+    let address = identity.address.as_ref().map(|address| format!(" ({address})")).unwrap_or_default();
+    format!("the account {}{address} at {}", identity.subject, identity.issuer)
+}
+
+/// A user with this account in place of any other. The caller has proof that it is theirs.
+pub(super) fn link(store: &StoreClient, user: UserRecord, identity: &Identity) -> Result<UserRecord, ApiError> {
+    if let Some(other) = users::with_identity(store, identity)?.filter(|other| other.id != user.id) {
+        let error =
+            ApiError::new(Code::Forbidden, format!("this account at the provider belongs to user {}", other.name));
+        return Err(error
+            .hint("sign out at the provider, and use another account; or ask an admin to invite that user instead"));
+    }
+    Ok(UserRecord {
+        revocations: user.revocations + u64::from(user.identity.is_some()),
+        identity: Some(identity.clone()),
+        is_link_proven: true,
+        signed_in_at: Some(now_text()),
+        ..user
+    })
 }
 
 /// The user of a sign-in: their record before it, and after it.
@@ -26,7 +44,6 @@ pub(super) fn enrol(
     let known = users::with_identity(store, identity)?;
     let is_new_account = known.is_none();
     let old = match (known, address) {
-        // An invitation names an address.
         (None, Some(address)) => users::named(store, address)?,
         (known, _) => known,
     };
@@ -45,16 +62,12 @@ pub(super) fn enrol(
             let text = format!("user {} has another account at this provider", old.name);
             return refuse(text, "if the address has a new holder, an admin can remove that user and invite it again");
         }
-        Some(old) if old.signed_in_at.is_none() && users::open_invitation(store, old)?.is_none() => {
-            let text = format!("the invitation of user {} has expired, or its sender was removed", old.name);
-            return refuse(text, "an admin can renew it with `slipway user invite NAME`");
-        }
         // At some providers anybody can register any address, so an address alone never opens an existing user.
-        Some(old) if is_new_account && users::open_invitation(store, old)?.is_none() => {
+        Some(old) if is_new_account => {
             let text = format!("user {} exists, and is not linked to this account at the provider", old.name);
             return refuse(
                 text,
-                "sign in with your passkey; to link the account, have an admin run `slipway user invite NAME`, then sign in here",
+                "open your invitation link, and choose the provider there; or sign in with your passkey, and link the account on the page Account",
             );
         }
         // A known user is recorded also without a role, so that their tokens lose what the provider has taken away.
@@ -80,8 +93,6 @@ pub(super) fn enrol(
     };
     let has_lost = earlier.is_some_and(|earlier| rules::roles(oidc, earlier).iter().any(|role| !roles.contains(role)));
     let user = UserRecord {
-        // Linking the account uses the invitation up.
-        invitation: if is_new_account { None } else { user.invitation },
         identity: Some(identity.clone()),
         revocations: user.revocations + u64::from(has_lost),
         signed_in_at: Some(now_text()),

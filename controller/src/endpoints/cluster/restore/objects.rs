@@ -74,8 +74,10 @@ pub(crate) fn restore(controller: &Controller, call: &Call, object: &BackupObjec
         BackupObject::Registries(record) => target.registries(record),
         BackupObject::NameServers { domains } => entry::restore(controller, call, domains),
         BackupObject::RouteTimeouts(timeouts) => route_timeouts::restore(controller, call, *timeouts),
+        BackupObject::TrustedProxies(proxies) => endpoints::cluster::proxies::restore(controller, call, proxies),
+        BackupObject::Traces { holder, traces } => target.traces(holder, traces),
         BackupObject::Connection(record, state) => target.connection(record, state),
-        BackupObject::User(user) => crate::endpoints::access::users::restore(controller, call, user),
+        BackupObject::User(user) => restore_user(controller, call, user),
         BackupObject::GithubApp(record) => crate::endpoints::github::restore(controller, call, record),
         BackupObject::Oidc(record) => oidc::restore(controller, call, record),
         BackupObject::LogRetention(retention) => log_retention::restore(controller, call, *retention),
@@ -130,6 +132,14 @@ impl Target<'_> {
         Ok(Restored::default())
     }
 
+    fn traces(&self, holder: &str, traces: &[api::users::Trace]) -> Result<Restored, ApiError> {
+        types::UserId::parse(holder).map_err(|error| ApiError::invalid("holder", error.rule))?;
+        let txn =
+            traces.iter().fold(store_client::Txn::new(), |txn, trace| records::change::author::put(txn, holder, trace));
+        self.controller.store.txn(txn, store_client::Repeat::Harmless)?;
+        Ok(Restored::default())
+    }
+
     fn app(&self, app: &App) -> Result<Restored, ApiError> {
         let (store, id) = (&self.controller.store, app.id.as_str());
         if system::is_system_id(&app.id) {
@@ -145,6 +155,7 @@ impl Target<'_> {
         app.autoscale.values().try_for_each(validate::autoscale)?;
         app.wake.values().try_for_each(|wake| validate::idle("wake", wake.idle_s))?;
         app.previews.as_deref().map(controller_core::preview::check).transpose()?;
+        records::audience::check(self.controller, &app.visitors)?;
         let app = App { release: None, preview: None, ..app.clone() };
         if app.name.as_str() == api::dashboard::HOST {
             self.take_from_dashboard(&format!("{}.{}", app.name, self.controller.domain()?))?;
@@ -250,6 +261,22 @@ impl Target<'_> {
             let is_path = route.kind == RouteKind::Http && !route.owns_domain();
             if is_path && routes::of_domain(&self.controller.store, &route.domain)?.is_empty() {
                 return left_out(&format!("route {route}"), "its domain has no route");
+            }
+            // An app gets its release after its routes, so this one was there before the restore.
+            if app.release.is_some() {
+                let guards = records::audience::guards(&self.controller.store, &app)?;
+                if let Some(opening) = guards.openings(&guards.with(route.clone())).first() {
+                    return left_out(
+                        &format!("route {route}"),
+                        &format!("it would make {} less private: {opening}", app.name),
+                    );
+                }
+                if app.datastore().is_some() {
+                    return left_out(
+                        &format!("route {route}"),
+                        &format!("it would make the database {} less private", app.name),
+                    );
+                }
             }
             match endpoints::routes::establish(self.controller, self.call, &app, route.clone(), &route.into()) {
                 Err(error) if error.fault() == Fault::RouteTaken => left_out(&format!("route {route}"), &error.message),
@@ -433,4 +460,22 @@ impl Target<'_> {
             whole(records::jobs::tasks::put(Change::new(), &task, "task"))
         })
     }
+}
+
+/// Take a user of a backup, unless this cluster has one of that name.
+fn restore_user(controller: &Controller, call: &Call, user: &api::users::UserRecord) -> Result<Restored, ApiError> {
+    let store = &controller.store;
+    if !records::users::is_name(&user.name) {
+        return Err(ApiError::invalid("name", "cannot name a user"));
+    }
+    let (warning, _) = controller.writer.commit(call, || {
+        Ok(match records::users::named(store, &user.name)? {
+            Some(own) if own.id == user.id => (Change::new(), None),
+            Some(_) => {
+                (Change::new(), Some(format!("user {} was left out: this cluster has another of that name", user.name)))
+            }
+            None => (records::users::put(Change::new(), None, user), None),
+        })
+    })?;
+    Ok(Restored { warning })
 }

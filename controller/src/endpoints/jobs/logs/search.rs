@@ -13,7 +13,7 @@ use rpc_server::serve::{Call, LineWriter};
 use types::app::App;
 use types::{ApiError, AppId, Code, HostId};
 
-use super::{AGAIN, Hosts, LOOK, hides_builds, missing, notice, passed_on};
+use super::{AGAIN, Hidden, Hosts, LOOK, missing, notice, passed_on};
 use crate::limits::LOG_WAIT;
 use crate::records::cluster::hosts;
 use crate::records::state::Controller;
@@ -56,7 +56,15 @@ pub(super) fn run(
 ) -> Result<(), ApiError> {
     let mut query = passed_on(call);
     query.extend(LogSearch::QUERIES.into_iter().filter_map(|name| Some((name, call.query(name)?.to_owned()))));
-    query.extend(hides_builds(call, app).then(|| ("hide_builds", "true".to_owned())));
+    let hidden = Hidden::from(call, app);
+    if hidden.builds {
+        query.push(("hide_builds", "true".to_owned()));
+    }
+    if hidden.scrub && app.preview.as_ref().is_some_and(|preview| !preview.settings.scrub.is_empty()) {
+        // Only a host can leave lines out without their number showing what a pattern has matched.
+        crate::records::cluster::hosts::need_visitors(controller, "who may search the output of a scrub")?;
+        query.push(("hide_scrub", "true".to_owned()));
+    }
     let request = Request { app: app.id.clone(), query, follow: call.flag("follow"), enough: Shutdown::new() };
     let mut merge =
         Merge { controller, request, known: BTreeSet::new(), readers: Vec::new(), count: 0, notices: Vec::new() };

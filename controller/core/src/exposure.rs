@@ -1,0 +1,150 @@
+//! Finds the changes that make an app less private, and the routes that lead around a guard.
+
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+
+use types::audience::{Admission, Audience, is_below};
+use types::route::{Route, RouteKind};
+
+/// An app's setting, with its routes.
+#[derive(Clone, Debug, Default)]
+pub struct Guards {
+    /// The visitors that the app admits.
+    pub visitors: Audience,
+    /// All of its routes.
+    pub routes: Vec<Route>,
+}
+
+/// A route as commands name it.
+#[must_use]
+pub fn name(route: &Route) -> String {
+    route.to_string().trim_end_matches('/').into()
+}
+
+/// Whether two routes are for the same host name and path, or the same port.
+#[must_use]
+pub fn is_same_place(one: &Route, other: &Route) -> bool {
+    (one.kind, one.port, &one.domain, &one.path) == (other.kind, other.port, &other.domain, &other.path)
+}
+
+impl Guards {
+    /// The same with a new or changed route.
+    #[must_use]
+    pub fn with(&self, route: Route) -> Guards {
+        let mut after = self.without(&route);
+        after.routes.push(route);
+        after
+    }
+
+    /// The same without a route.
+    #[must_use]
+    pub fn without(&self, route: &Route) -> Guards {
+        let mut after = self.clone();
+        after.routes.retain(|other| !is_same_place(other, route));
+        after
+    }
+
+    /// The route that gets the requests for the place of `wanted`, in the routers' order.
+    fn serving(&self, wanted: &Route) -> Option<&Route> {
+        let has_host = |route: &Route| {
+            route.domain == wanted.domain
+                || route.domain.strip_prefix('*').is_some_and(|zone| wanted.domain.ends_with(zone))
+        };
+        let matches =
+            |route: &&Route| route.port == wanted.port && has_host(route) && is_below(&wanted.path, &route.path);
+        self.routes
+            .iter()
+            .filter(matches)
+            .max_by_key(|route| (route.domain == wanted.domain, route.domain.len(), route.path.len()))
+    }
+
+    /// The ways in which `after` admits visitors that were refused, each as a sentence.
+    #[must_use]
+    pub fn openings(&self, after: &Guards) -> Vec<String> {
+        let of_app = self.visitors.lost_in(&after.visitors);
+        let mut found = Vec::from_iter(of_app.iter().map(|lost| format!("it {lost}")));
+        let is_same_setting = self.visitors == after.visitors;
+        let changed = after.routes.iter().filter(|route| !is_same_setting || !self.routes.contains(route));
+        let removed = self.routes.iter().filter(|route| after.routes.iter().all(|other| !is_same_place(route, other)));
+        for place in changed.chain(removed) {
+            let Some(now) = after.serving(place) else { continue };
+            let admission = Admission::of(now, &after.visitors);
+            let mut lost = match self.serving(place) {
+                Some(before) if before.service == now.service => {
+                    Admission::of(before, &self.visitors).lost_in(&admission)
+                }
+                _ => self.lost_by_new(now, &admission),
+            };
+            lost.retain(|one| !of_app.contains(one));
+            if !lost.is_empty() {
+                found.push(format!("{} {}", name(place), lost.join(" and ")));
+            }
+        }
+        found
+    }
+
+    /// The guards that a further way to a service lacks: those of the app, or those of all earlier ways.
+    fn lost_by_new(&self, route: &Route, admission: &Admission) -> Vec<String> {
+        if admission.is_closed {
+            return Vec::new();
+        }
+        let of_app = self.visitors.lost_in(&admission.visitors);
+        if !of_app.is_empty() {
+            return of_app;
+        }
+        let earlier = self.routes.iter().filter(|other| other.service == route.service);
+        let earlier = earlier.filter(|other| route.path == "/" || other.path == "/" || other.path == route.path);
+        let earlier = earlier.map(|other| Admission::of(other, &self.visitors)).filter(|other| !other.is_closed);
+        earlier.map(|other| other.lost_in(admission)).min_by_key(Vec::len).unwrap_or_default()
+    }
+
+    /// Warnings of the routes that admit strangers to what another route guards. One that is `public` is meant to.
+    #[must_use]
+    pub fn ways_around(&self, app: &str) -> Vec<String> {
+        let is_private = |route: &Route| Admission::of(route, &self.visitors).is_private();
+        let guarded =
+            Vec::from_iter(self.routes.iter().filter(|route| Audience::of_policy(&route.policy).is_private()));
+        let mut found = Vec::new();
+        for open in self.routes.iter().filter(|route| !route.policy.public && !is_private(route)) {
+            let is_passed = |other: &&&Route| {
+                let same_path = Route { path: other.path.clone(), ..open.clone() };
+                let is_reached = other.path == "/" || self.serving(&same_path).is_some_and(|route| route.id == open.id);
+                other.service == open.service && other.policy.target_port == open.policy.target_port && is_reached
+            };
+            let Some(other) = guarded.iter().find(is_passed) else { continue };
+            let (guard, setting) = match Audience::of_policy(&other.policy) {
+                Audience { login: true, .. } => ("a login", "login=on"),
+                Audience { password_sha256: Some(_), .. } => ("a password", "password=on"),
+                Audience { .. } => ("a list of addresses", "allow=RANGES"),
+            };
+            let remedy = if other.path == "/" || open.kind == RouteKind::Tcp {
+                format!("`slipway route visitors {setting} --app {app}` covers all routes")
+            } else {
+                format!("give {}{} a route with the same guard", open.domain, other.path.trim_end_matches('/'))
+            };
+            found.push(format!(
+                "{} leads to {} without {guard}, which {} has; {remedy}, and `public=on` marks a route that is meant to be open",
+                name(open),
+                open.service,
+                name(other)
+            ));
+        }
+        found
+    }
+
+    /// Warnings of the routes that admit nobody.
+    #[must_use]
+    pub fn closed(&self, app: &str) -> Vec<String> {
+        let closed = self.routes.iter().filter(|route| Admission::of(route, &self.visitors).is_closed);
+        let warn = |route: &Route| {
+            format!(
+                "{route} admits nobody, because TCP has no login or password; `slipway route update {route} allow=RANGES --app {app}` or `public=on` opens it"
+            )
+        };
+        closed.map(warn).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

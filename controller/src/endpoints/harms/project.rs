@@ -1,0 +1,213 @@
+//! Assesses the plan of a project, and holds its run to the harms that were accepted.
+
+use controller_core::compose::{Address, Cluster, Item, Member, Plan, ServicePlan, Step};
+use controller_core::exposure::Guards;
+use controller_core::validate;
+use rpc_server::serve::Call;
+use types::app::App;
+use types::compose::{ComposeProject, RouteSettings};
+use types::harm::HarmKind::{Controls, Destroys};
+use types::route::{Route, RouteKind};
+use types::{ApiError, Code, ResourceId};
+
+use super::{Findings, data, exposure};
+use crate::endpoints::previews;
+use crate::operations::compose::items;
+use crate::records::harms::Finding;
+use crate::records::jobs::template::service_name;
+use crate::records::state::Controller;
+use crate::records::{apps, audience, protection, routes, users};
+
+/// The data that one step destroys.
+fn of_step(controller: &Controller, member: &Member, step: &Step) -> Result<Option<Finding>, ApiError> {
+    let app = &member.app;
+    let resource = |id: &ResourceId| member.resources.iter().find(|resource| resource.id == *id);
+    let action = match step {
+        _ if app.preview.is_some() => return Ok(None),
+        Step::Remove => {
+            return Ok(Some(
+                Finding::of_app(Destroys, app, format!("delete app {}", app.name)).remarked("deleted the app"),
+            ));
+        }
+        Step::Adopt(_) => {
+            return Ok(Some(Finding::of_app(Controls, app, format!("add app {} to the project", app.name))));
+        }
+        Step::Deprovision(id) => {
+            let Some(resource) = resource(id) else { return Ok(None) };
+            let action = format!("remove {} of {}", data::resource_name(controller, resource)?, app.name);
+            return Ok(Some(Finding::of_apps(Destroys, protection::find(&controller.store, &resource.apps)?, action)));
+        }
+        Step::Detach(id) => {
+            let Some(resource) = resource(id) else { return Ok(None) };
+            format!("detach {} from {}", data::resource_name(controller, resource)?, app.name)
+        }
+        Step::Unset(Item::Standby(volume, _)) => format!("remove the standby of the volume {volume} of {}", app.name),
+        Step::Set(Item::Keep(keep)) => {
+            return data::shorter_history(controller, app, &App { keep: *keep, ..app.clone() });
+        }
+        Step::Unset(Item::Keep(_)) => {
+            return data::shorter_history(
+                controller,
+                app,
+                &App { keep: types::retention::Retention::default(), ..app.clone() },
+            );
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some(Finding::of_app(Destroys, app, action)))
+}
+
+fn of_links(controller: &Controller, call: &Call, service: &ServicePlan) -> Findings {
+    let targets = service.steps.iter().filter_map(|(_, step)| match step {
+        Step::Set(Item::Link(target)) => Some(target.clone()),
+        _ => None,
+    });
+    super::Request { controller, call }.new_links(service.change.app.as_str(), &Vec::from_iter(targets))
+}
+
+/// The harms of a plan, once [`describe`] has found its exposures.
+pub(crate) fn of_plan(controller: &Controller, call: &Call, cluster: &Cluster, plan: &Plan) -> Findings {
+    let mut found = Vec::new();
+    for service in &plan.services {
+        found.extend(of_links(controller, call, service)?);
+        let Some(member) = cluster.members.get(&service.change.service) else { continue };
+        for (_, step) in &service.steps {
+            found.extend(of_step(controller, member, step)?);
+            if matches!(step, Step::Unset(Item::Previews(_))) {
+                let ended = crate::records::previews::of_app(&controller.store, &member.app.id)?;
+                found.extend(ended.iter().map(|(app, _)| data::end_of_preview(app)));
+            }
+        }
+        found.extend(Finding::exposures(&controller.store, &member.app, service.change.exposes.clone())?);
+    }
+    Ok(found)
+}
+
+/// The call for one step of a run. The plan is made again before each step, so it can have a harm that nobody has seen.
+pub(crate) fn admit_step(
+    controller: &Controller,
+    call: &Call,
+    member: Option<&Member>,
+    step: &Step,
+) -> Result<Call, ApiError> {
+    let found = member.map(|member| of_step(controller, member, step)).transpose()?.flatten();
+    let Some(finding) = found else { return Ok(call.with_harms(Vec::new())) };
+    let origin = &call.by().origin;
+    if let Some(user) = &origin.ownership.user_id {
+        users::get(&controller.store, user)?;
+    }
+    if !origin.harms.contains(&finding.harm) && !finding.protected(&controller.store, call.by())?.is_empty() {
+        let text = format!("the project has changed during the run, which would now {}", finding.harm.action);
+        return Err(
+            ApiError::new(Code::Conflict, text).hint("run the command again, so that a person can confirm that")
+        );
+    }
+    Ok(call.with_harms(vec![finding.harm]))
+}
+
+/// Add to a plan the ways in which its services become less private, and the routes that then lead around a guard.
+pub(crate) fn describe(
+    controller: &Controller,
+    call: &Call,
+    (project, cluster): (&ComposeProject, &Cluster),
+    plan: &mut Plan,
+) -> Result<(), ApiError> {
+    if cluster.preview().is_some() {
+        return Ok(());
+    }
+    for service in &mut plan.services {
+        let name = &service.change.service;
+        let (app, before) = match cluster.members.get(name) {
+            Some(member) => (member.app.clone(), Some(audience::guards(&controller.store, &member.app)?)),
+            None => (apps::blank("planned".parse().expect("a word is an id"), service.change.app.clone()), None),
+        };
+        let mut after = before.clone().unwrap_or_default();
+        // The steps that publish the ports of a new app appear once it exists.
+        if before.is_none() && !service.change.managed {
+            for address in project.services.get(name).into_iter().flat_map(Address::of) {
+                after = after.with(of_address(controller, &app, address)?);
+            }
+        }
+        let mut exposes = apply(controller, call, &app, service, &mut after)?;
+        exposes.extend(before.iter().flat_map(|before| before.openings(&after)));
+        let warnings = after.ways_around(app.name.as_str()).into_iter().chain(after.closed(app.name.as_str()));
+        // Every released client prints the notes.
+        service.change.notes.extend(exposes.iter().map(|opening| format!("warning: becomes less private: {opening}")));
+        service.change.notes.extend(warnings.map(|warning| format!("warning: {warning}")));
+        for link in of_links(controller, call, service)? {
+            service.change.notes.push(format!("warning: this will {}", link.harm.action));
+        }
+        service.change.exposes = exposes;
+    }
+    Ok(())
+}
+
+/// Take a service's steps on a copy of its guards. Returns the openings that lie outside its routes.
+fn apply(
+    controller: &Controller,
+    call: &Call,
+    app: &App,
+    service: &ServicePlan,
+    guards: &mut Guards,
+) -> Result<Vec<String>, ApiError> {
+    let mut openings = Vec::new();
+    let mut steps = Vec::from_iter(&service.steps);
+    steps.sort_by_key(|(phase, _)| *phase);
+    for (_, step) in steps {
+        let step = match step {
+            Step::Unset(item) if let Some(usual) = item.default_value() => &Step::Set(usual),
+            step => step,
+        };
+        match step {
+            Step::Set(Item::Audience(part)) => guards.visitors = part.over(&guards.visitors),
+            Step::Set(Item::Route(settings)) => *guards = guards.with(of_settings(controller, app, settings)?),
+            Step::Unset(Item::Route(settings)) => *guards = guards.without(&of_settings(controller, app, settings)?),
+            Step::Publish(address) | Step::Unpublish(address) => {
+                let route = of_address(controller, app, *address)?;
+                let is_it = |other: &Route| {
+                    (&other.domain, &other.path, other.policy.target_port)
+                        == (&route.domain, &route.path, route.policy.target_port)
+                };
+                if matches!(step, Step::Unpublish(_)) {
+                    guards.routes.retain(|other| !is_it(other));
+                } else if !guards.routes.iter().any(is_it) {
+                    guards.routes.push(route);
+                }
+            }
+            Step::Set(Item::Previews(settings)) if !app.meta.is_empty() => {
+                let new = previews::draft(controller, call, app, &items::preview_change(app, settings), "")?;
+                openings.extend(exposure::of_previews(controller, app, &new)?);
+            }
+            Step::Deploy(target) => {
+                openings.extend(exposure::new_host_ports(controller, app, &target.release(items::empty_release(app)))?);
+            }
+            Step::Remove => guards.routes.clear(),
+            _ => {}
+        }
+    }
+    Ok(openings)
+}
+
+fn of_settings(controller: &Controller, app: &App, settings: &RouteSettings) -> Result<Route, ApiError> {
+    let new = items::new_route(controller, app, settings, None)?;
+    let service =
+        new.service.parse().ok().or_else(|| service_name(app, "web")).expect("a name and a word are a service's name");
+    let route = routes::new_route(app, service, &new.domain);
+    Ok(Route {
+        kind: settings.kind,
+        port: new.port,
+        path: validate::path(&new.path)?,
+        policy: new.policy.unwrap_or_default(),
+        ..route
+    })
+}
+
+fn of_address(controller: &Controller, app: &App, address: Address) -> Result<Route, ApiError> {
+    let mut settings = RouteSettings::default();
+    if let Address::Tcp { target, published } = address {
+        settings.kind = RouteKind::Tcp;
+        settings.port = if published == 0 { target } else { published };
+        settings.policy.target_port = Some(target);
+    }
+    of_settings(controller, app, &settings)
+}
