@@ -1,6 +1,7 @@
 //! The router with real sockets: toy backends, real clients, no platform.
 #![expect(clippy::unwrap_used, reason = "a test states what must hold")]
 
+mod addresses;
 mod admin;
 mod causes;
 mod exchange;

@@ -103,6 +103,11 @@ impl Toy {
         toy
     }
 
+    /// The number of connections that it has ever accepted.
+    pub(crate) fn connections(&self) -> usize {
+        self.open.lock().unwrap().len()
+    }
+
     /// As a killed process: every connection is cut, nothing listens any more.
     pub(crate) fn kill(&self) {
         self.dead.store(true, Ordering::SeqCst);
