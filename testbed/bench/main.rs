@@ -29,6 +29,8 @@ cargo xtask bench NAME
                   our router, and the HAProxy and nginx on the PATH, one worker each
   router login [--rounds N]
                   our router in a one-host cluster, for a route with a login beside an open one
+  router ranges [--rounds N]
+                  our router with a thousand ranges of addresses, beside itself without
   router cluster [--rounds N]
                   our router in a one-host cluster with its access log, beside a standalone one without
   router differential

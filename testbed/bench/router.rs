@@ -13,6 +13,7 @@ mod wire;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use serde_json::json;
 
 use self::load::{Bench, Outcome, Protocol, Row};
 use self::proxies::{Proxy, Who};
@@ -56,6 +57,7 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
     }
     match args.first().copied().filter(|arg| !arg.starts_with("--")) {
         None => compare(given("--row").unwrap_or(""), number("--rounds", 15)?),
+        Some("ranges") => ranges(number("--rounds", 60)?),
         Some("idle") => strains::idle(),
         Some("churn") => strains::churn(),
         Some("slow") => strains::slow(),
@@ -95,6 +97,35 @@ fn compare(only: &str, rounds: usize) -> Result<()> {
             let against = if proxy.who == Who::Slipway { String::new() } else { ratios(&all[0].1, figures) };
             println!("  {:<28} {cpu:>12.4} {rate:>9.0} {p50:>9.2} {p99:>9.2}  {against}", proxy.who.name());
         }
+    }
+    Ok(())
+}
+
+/// Our router with a thousand ranges on its routes, beside itself without. A second one without shows the noise.
+fn ranges(rounds: usize) -> Result<()> {
+    // No two touch, so none are merged, and they lie on both sides of the clients' address.
+    let list = |first: u32| Vec::from_iter((0..500).map(|nth| format!("{}.{}.1.0/24", 2 + nth / 2, first + nth % 2)));
+    let mut allow = list(10);
+    allow[0] = "127.0.0.0/24".to_owned();
+    let policies = [json!({}), json!({ "allow": allow, "deny": list(20) }), json!({})];
+    for row in ROWS
+        .iter()
+        .filter(|row| ["64 connections", "new connections", "HTTP/2"].iter().any(|part| row.name.contains(part)))
+    {
+        let (mut bench, mut ratios) = (Bench::new()?, Vec::new());
+        for round in 0..rounds {
+            let mut cpu = [0.0; 3];
+            for nth in (0..3).map(|turn| (round + turn) % 3) {
+                // Two processes differ by the places of their memory, so each turn has a new one.
+                let proxy = Proxy::start_with(Who::Slipway, bench.port(), |plan| {
+                    plan["routes"][0]["policy"] = policies[nth].clone()
+                })?;
+                cpu[nth] = bench.run(&[*row], &proxy, TURN)?.cpu_micros;
+            }
+            ratios.push([cpu[1] / cpu[0], cpu[2] / cpu[0], 0.0, 0.0]);
+        }
+        let [with, without, ..] = medians(&ratios);
+        println!("{:<28} CPU with 1,000 ranges {with:.3}, and again without {without:.3}", row.name);
     }
     Ok(())
 }
