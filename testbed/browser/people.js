@@ -96,9 +96,10 @@ const curl = (...args) => execFileSync("curl", ["-s", "--noproxy", "*", "-w", " 
 async function passLogin(browser, page) {
   slipway("route update site.slipway.localhost login=on login_exempt=/up --app site");
   assert.match(curl("-H", "Accept: text/html", SITE), / 302$/);
-  await page.goto(`${SITE}/a?b=c`);
+  await page.goto(`${SITE}/a?b=c#part`);
+  await page.getByText("Sign in to site.slipway.localhost").waitFor();
   await press(page, "Sign in with a passkey");
-  await page.waitForURL(`${SITE}/a?b=c`);
+  await page.waitForURL(`${SITE}/a?b=c#part`);
   assert.equal(await page.innerText("body"), `user ${KIM} role app-admin cookie -`);
 
   const token = newToken("probe", "app-read", "site");
@@ -154,6 +155,20 @@ async function openTerminal(page) {
   assert.equal(await page.locator("#keyboard:focus").count(), 0, "the terminal keeps the keyboard");
 }
 
+async function admitMore(page) {
+  slipway("route proxies --trust 192.0.2.9");
+  slipway("route visitors deny=192.0.2.1 --app site");
+  const denied = () => json("route visitors --app site").visitors.deny.length;
+  await page.goto("/apps/site/domains");
+  await page.locator("#visitors").getByRole("button", { name: "Change" }).click();
+  await page.getByLabel("Refuse these addresses").fill("");
+  await press(page, "Save");
+  await page.getByText("This will make site less private").waitFor();
+  assert.equal(denied(), 1);
+  await press(page, "Continue");
+  await until("the change", () => denied() === 0);
+}
+
 async function confirm(page, env) {
   client(env, "apps protect site");
   const refusal = await Promise.resolve().then(() => client(env, "apps unprotect site")).then(assert.fail, (error) => error.stderr);
@@ -183,10 +198,10 @@ async function secondProvider(browser) {
     assert.equal((await once(child, "close"))[0], 0, `${line}: ${said}`);
     return said;
   };
-  async function enter(name) {
+  async function enter(name, invitation) {
     const page = await newPage(browser, { baseURL: DASHBOARD });
-    await page.goto("/account");
-    await page.getByRole("button", { name: "Sign in with localhost" }).click();
+    await page.goto(invitation ?? "/account");
+    await page.getByRole("button", { name: `${invitation ? "Join" : "Sign in"} with localhost` }).click();
     await page.fill("[name=login]", name);
     await page.fill("[name=password]", "any");
     await press(page, "Sign-in");
@@ -202,6 +217,10 @@ async function secondProvider(browser) {
     assert.equal((await page.goto("/apps/sibling")).status(), 200);
     await page.goto(SITE);
     assert.match(await page.innerText("body"), /^user operator@corp\.test role app-admin/);
+    const invitation = json("user invite boss@corp.test --role cluster-admin").url;
+    await (await enter("boss")).getByText("is not linked").waitFor();
+    await (await enter("boss", invitation)).waitForURL("/account");
+    assert.equal(json("user show boss@corp.test").provider, "http://localhost:3998");
     await (await enter("unverified")).getByText("verified").first().waitFor();
     assert.match(await inBackground("dashboard oidc set http://localhost:3998 --client-id slipway", "another"), /earlier settings had --lapse-days,/);
   } finally {
@@ -219,6 +238,7 @@ run(async (browser) => {
   await approveAnotherMachine(page, [address, "--pin", pin]);
   await replacePasskey(page, changeDevice);
   const visit = await passLogin(browser, page);
+  await admitMore(page);
   await confirm(page, env);
   await openTerminal(page);
 

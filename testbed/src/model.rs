@@ -4,17 +4,20 @@
 //! `step` has the commands, `state` their expected effects, `world` runs them, `observe` reads the cluster, and `shrink` shortens a
 //! sequence that fails. A step that does not fit the model's state is skipped, so every part of a sequence is a sequence too.
 
+mod guard;
 mod observe;
 mod setting;
 mod shrink;
 mod state;
 mod step;
+mod visit;
 mod world;
 
 use std::fmt;
 
 use stdx::Rng;
 
+pub use self::guard::Guard;
 pub use self::state::State;
 use self::step::NAMES;
 pub use self::step::{Caller, Disturbance, Engine, Move, Step};
@@ -37,6 +40,10 @@ pub enum Rule {
     OneWriter,
     /// Access grows only by a command that grants it, and `app-read` sees no secret.
     Access,
+    /// A refused command leaves the state as it was.
+    Refusal,
+    /// A stranger reaches a private app under none of its names and ports, nor a copy of it, also while a command runs.
+    Private,
     /// A command that is printed as a next step works.
     NextStep,
     /// Without faults, commands work and the cluster converges, and nothing is left over.
@@ -95,7 +102,9 @@ impl fmt::Display for Report {
 pub fn sequence(seed: u64, length: usize) -> Vec<Move> {
     let mut rng = Rng::new(seed);
     let one_in = 3 + rng.below(3);
-    let features = Vec::from_iter((0..Step::FEATURES).filter(|feature| *feature == 0 || rng.chance(1, one_in)));
+    let one_in = |feature: usize| if feature >= Step::FIRST_OF_ACCESS { 2 } else { one_in };
+    let features =
+        Vec::from_iter((0..Step::FEATURES).filter(|feature| *feature == 0 || rng.chance(1, one_in(*feature))));
     let (mut state, mut app) = (State::default(), NAMES[0]);
     let mut moves: Vec<Move> = Vec::new();
     while moves.len() < length {
@@ -106,9 +115,9 @@ pub fn sequence(seed: u64, length: usize) -> Vec<Move> {
         let is_early =
             next.step == Step::Backup && moves.iter().rev().take(BACKUP_GAP).any(|one| one.step == Step::Backup);
         if let Some(after) = state.expect(&next).filter(|_| !is_early) {
-            state = after;
             moves.push(next);
-            app = if let (Step::Rename(_, new), true) = (next.step, next.is_permitted()) { new } else { app };
+            app = if let (Step::Rename(_, new), true) = (next.step, next.is_permitted(&state)) { new } else { app };
+            state = after;
         }
         if rng.chance(1, 40) {
             app = NAMES[rng.index(NAMES.len())];

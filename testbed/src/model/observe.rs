@@ -1,30 +1,27 @@
 //! Reads the cluster's state as a user would, and compares it with the model's.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use api::controller::{self as endpoints, BackupWork, BuildStatus};
+use api::controller::{self as endpoints, BackupWork, BuildStatus, User};
 use api::objects;
 use rpc::Client;
 use store_client::StoreClient;
 use types::trash::{TrashKind, TrashState};
 
+use super::guard::Guard;
 use super::setting::SETTINGS;
 use super::state::{Marks, State};
 use super::step::{Engine, PORT, SECRET};
+use super::visit::Member;
 use super::{Rule, Violation};
 use crate::Cluster;
-use crate::cluster::HTTP_PORT;
-use crate::http::{Answer, Connection};
 
 /// The Compose project and its own app.
 pub(super) const PROJECT: &str = "project";
 
 /// The app of its service.
 pub(super) const WRITER: &str = "project-writer";
-
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An app's response at `/state`.
 #[derive(Debug, PartialEq, Eq, serde::Deserialize)]
@@ -40,6 +37,10 @@ struct Access {
     links: BTreeSet<String>,
     has_port: bool,
     has_token: bool,
+    has_tcp: bool,
+    is_protected: bool,
+    guards: BTreeSet<Guard>,
+    users: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -61,10 +62,6 @@ pub(super) struct View {
     is_project_running: bool,
 }
 
-pub(super) fn get(host: &Cluster, app: &str, path: &str) -> Result<Answer> {
-    Ok(Connection::open(&host.net, HTTP_PORT, REQUEST_TIMEOUT)?.get(&format!("{app}.slipway.localhost"), path)?)
-}
-
 pub(super) fn store(host: &Cluster) -> StoreClient {
     StoreClient::new(&api::paths::store_socket(&host.path("run")))
 }
@@ -79,6 +76,20 @@ pub(super) fn apps(controller: &Client) -> Result<Vec<types::app::App>> {
             && !app.name.as_str().starts_with(PROJECT)
     });
     Ok(all)
+}
+
+/// The users who are not removed. 103bc085 has none.
+pub(super) fn users(controller: &Client) -> Result<Vec<User>> {
+    let all: Vec<User> = serde_json::from_str(text(controller, "/users")?.as_deref().unwrap_or("[]"))?;
+    Ok(all.into_iter().filter(|user| user.state != "removed").collect())
+}
+
+/// The records that a refused command must leave alone, by their paths. They also show a change that was taken back.
+pub(super) fn records(host: &Cluster, state: &State) -> Result<BTreeMap<String, Option<String>>> {
+    const PARTS: [&str; 6] = ["", "/releases", "/formations", "/routes", "/resources", "/tasks"];
+    let controller = host.controller();
+    let paths = state.apps.keys().flat_map(|app| PARTS.map(|part| format!("/apps/{app}{part}")));
+    paths.chain(["/users".to_owned()]).map(|path| text(&controller, &path).map(|body| (path, body))).collect()
 }
 
 /// The marks in an app's SQL database, if it has one.
@@ -115,6 +126,10 @@ impl View {
                     links: app.links.iter().filter_map(name_of).collect(),
                     has_port: app.has_port,
                     has_token: app.has_token,
+                    has_tcp: app.has_tcp,
+                    is_protected: app.is_protected,
+                    guards: app.guards.clone(),
+                    users: Vec::from_iter(app.user.map(|mark| format!("u{mark}"))),
                 },
                 domains: Vec::from_iter(app.has_domain.then(|| app.domain())),
                 previews: app.has_preview.into(),
@@ -128,21 +143,27 @@ impl View {
         }
     }
 
-    pub(super) fn read(host: &Cluster, is_host_away: bool) -> Result<View> {
+    pub(super) fn read(member: Member<'_>, is_host_away: bool) -> Result<View> {
+        let host = member.host;
         let (controller, store) = (host.controller(), store(host));
         let all = apps(&controller)?;
-        let tokens = controller.call(&endpoints::TOKENS, &[], &())?;
+        let mut tokens = controller.call(&endpoints::TOKENS, &[], &())?;
+        tokens.retain(|token| token.name.starts_with("for-"));
+        let users = users(&controller)?;
         let mut apps = BTreeMap::new();
         for app in &all {
             let id = [app.id.as_str()];
             let served = (!is_host_away).then(|| {
-                let answer = get(host, app.name.as_str(), "/state")?;
+                let answer = member.get(app.name.as_str(), "/state")?;
                 ensure!(answer.status == 200, "{} answers {}: {}", app.name, answer.status, answer.body);
                 Ok(serde_json::from_str(&answer.body)?)
             });
             let links = api::cell::LINKS.get(&store, &id)?.map(|row| row.value).unwrap_or_default();
             let network = objects::APP_NETWORKS.get(&store, &id)?.map(|row| row.value);
-            let domains = controller.call(&endpoints::ROUTES, &id, &())?.into_iter().map(|route| route.domain);
+            let routes = controller.call(&endpoints::ROUTES, &id, &())?;
+            let domains = routes.iter().map(|route| route.domain.clone());
+            let has_role =
+                |user: &&User| user.roles.iter().any(|role| role.scope.as_deref() == Some(app.name.as_str()));
             let mut settings = Vec::new();
             for setting in &SETTINGS {
                 let body = text(&controller, &format!("/apps/{}{}", app.id, setting.path))?;
@@ -162,6 +183,10 @@ impl View {
                         .collect(),
                     has_port: serde_json::json!(network).to_string().contains(PORT),
                     has_token: tokens.iter().any(|token| serde_json::json!(token).to_string().contains(id[0])),
+                    has_tcp: routes.iter().any(|route| route.kind == types::route::RouteKind::Tcp),
+                    is_protected: app.protected,
+                    guards: Guard::ALL.into_iter().filter(|guard| guard.is_in(&app.visitors)).collect(),
+                    users: users.iter().filter(has_role).map(|user| user.name.clone()).collect(),
                 },
                 domains: domains.filter(|domain| domain.ends_with(".example.test")).collect(),
                 previews: controller.call(&endpoints::PREVIEWS, &id, &())?.previews.len(),
@@ -233,10 +258,10 @@ pub(super) fn pending(host: &Cluster) -> Result<Vec<String>> {
 }
 
 /// Whether two jobs have had the volume of the Compose project. It fails until exactly one job is there, and answers.
-pub(super) fn has_had_two_writers(host: &Cluster) -> Result<bool> {
-    let jobs = host.controller().call_query(&endpoints::JOBS, &[WRITER], &[("ended", "no")], &())?;
+pub(super) fn has_had_two_writers(member: Member<'_>) -> Result<bool> {
+    let jobs = member.host.controller().call_query(&endpoints::JOBS, &[WRITER], &[("ended", "no")], &())?;
     ensure!(matches!(jobs.as_slice(), [only] if only.state == "up"), "the project has the jobs {jobs:?}");
-    let answer = get(host, WRITER, "/overlap")?;
+    let answer = member.get(WRITER, "/overlap")?;
     ensure!(matches!(answer.status, 200 | 404), "the project answers {}", answer.status);
     Ok(answer.status == 200)
 }

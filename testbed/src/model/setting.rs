@@ -20,14 +20,16 @@ pub(super) struct Setting {
     pub(super) path: &'static str,
     pub(super) mark: &'static str,
     pub(super) restore: Restore,
+    /// Whether turning it off erases history.
+    pub(super) keeps_history: bool,
 }
 
 const fn of_release(on: &'static str, off: &'static str, mark: &'static str) -> Setting {
-    Setting { on, off, role: Caller::Deployer, path: "/release", mark, restore: Restore::Returns }
+    Setting { on, off, role: Caller::Deployer, path: "/release", mark, restore: Restore::Returns, keeps_history: false }
 }
 
 const fn of_app(on: &'static str, off: &'static str, (path, mark): (&'static str, &'static str)) -> Setting {
-    Setting { on, off, role: Caller::Admin, path, mark, restore: Restore::Stays }
+    Setting { on, off, role: Caller::Admin, path, mark, restore: Restore::Stays, keeps_history: false }
 }
 
 pub(super) const SETTINGS: [Setting; 7] = [
@@ -39,7 +41,10 @@ pub(super) const SETTINGS: [Setting; 7] = [
         restore: Restore::Revives,
         ..of_app("host-timeout set 7s", "host-timeout unset", ("/host-timeout", "\":7"))
     },
-    of_app("releases keep releases=77", "releases keep releases=default", ("", "\"releases\":77")),
+    Setting {
+        keeps_history: true,
+        ..of_app("releases keep releases=77", "releases keep releases=default", ("", "\"releases\":77"))
+    },
     Setting {
         role: Caller::Deployer,
         restore: Restore::Revives,

@@ -65,7 +65,7 @@ mod tests {
         let mut state = State::default();
         let at = moves.iter().position(|one| {
             state = state.expect(one).unwrap();
-            matches!(one.step, Step::RestoreApp(name) if one.is_permitted() && state.apps[name].keys.is_some())
+            matches!(one.step, Step::RestoreApp(name) if one.is_permitted(&state) && state.apps[name].keys.is_some())
         })?;
         let violation = Violation { rule: Rule::OnlyTheNamed, evidence: String::new() };
         Some(Failure { moves: moves[..=at].to_vec(), violation })

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::guard::Guard;
 use super::setting::{Restore, SETTINGS};
 use super::step::{Disturbance, Engine, Move, Step};
 
@@ -31,11 +32,24 @@ pub(super) struct App {
     pub(super) has_domain: bool,
     pub(super) has_token: bool,
     pub(super) has_preview: bool,
+    pub(super) has_tcp: bool,
+    pub(super) is_protected: bool,
+    pub(super) guards: BTreeSet<Guard>,
+    /// The mark of the user who has a role for it.
+    pub(super) user: Option<u32>,
 }
 
 impl App {
     pub(super) fn domain(&self) -> String {
         format!("app{}.example.test", self.id)
+    }
+
+    pub(super) fn tcp_port(&self) -> u16 {
+        3_000 + u16::try_from(self.id).unwrap()
+    }
+
+    pub(super) fn is_private(&self) -> bool {
+        !self.guards.is_empty()
     }
 
     /// Whether it has the volume and the databases that it had as `earlier`.
@@ -62,6 +76,7 @@ pub struct State {
     backup: BTreeMap<u32, App>,
     /// Whether the Compose project runs, once it exists.
     pub(super) project: Option<bool>,
+    pub(super) has_project_login: bool,
     /// A sequence has one SQL database at most, since each look at it takes a job.
     has_had_sql: bool,
     clock: Clock,
@@ -87,6 +102,31 @@ impl State {
         !(self.clock.was_ahead_at_backup || has_log && self.clock.was_ever_ahead)
     }
 
+    /// Whether a step harms a protected app, which no token may do alone.
+    pub(super) fn needs_person(&self, step: Step) -> bool {
+        use Step::*;
+        let protected = |name| self.apps.get(name).filter(|app| app.is_protected);
+        match step {
+            Delete(name)
+            | RemoveRedis(name)
+            | DetachRedis(name)
+            | RollBackRedis(name)
+            | RemoveSql(name)
+            | RollBackSql(name)
+            | RestoreVolume(name)
+            | ToggleProtection(name) => protected(name).is_some(),
+            Purge(name) => self.trash.get(name).is_some_and(|app| app.is_protected),
+            ToggleGuard(name, guard) => protected(name).is_some_and(|app| app.guards.contains(&guard)),
+            Toggle(name, index) => {
+                SETTINGS[index].keeps_history && protected(name).is_some_and(|app| app.settings.contains(&index))
+            }
+            ToggleLink(from, to) => protected(to)
+                .zip(self.apps.get(from))
+                .is_some_and(|(to, from)| to.is_private() && !from.links.contains(&to.id)),
+            _ => false,
+        }
+    }
+
     /// The state after a move, or `None` if the move does not fit this state.
     #[must_use]
     pub fn expect(&self, one: &Move) -> Option<State> {
@@ -100,9 +140,10 @@ impl State {
                 | Step::ToggleLink(..)
                 | Step::TogglePort(_)
                 | Step::ToggleToken(_)
+                | Step::ToggleGuard(..)
         );
         need(!self.is_host_away || (needs_no_job && one.disturbance == Disturbance::None))?;
-        if !one.is_permitted() {
+        if !one.is_permitted(self) {
             return need(one.disturbance == Disturbance::None).map(|()| self.clone());
         }
         if one.disturbance == Disturbance::Undo {
@@ -138,10 +179,11 @@ impl State {
             Step::Undelete(name) => need(self.apps.insert(name, self.trash.remove(name)?).is_none())?,
             Step::Purge(name) => drop(self.trash.remove(name)?),
             Step::Import(name, from, id) => {
-                let App { code, mark, id: old, .. } = *self.apps.get(from)?;
+                let App { code, mark, id: old, guards, user, is_protected, .. } = self.apps.get(from)?.clone();
+                let copy = App { id, code, mark, guards, ..App::default() };
                 // The copy of an app with more would share its databases, or claim its domain.
-                need(self.apps[from] == App { code, mark, id: old, ..App::default() })?;
-                need(self.apps.insert(name, App { id, code, mark, ..App::default() }).is_none())?;
+                need(self.apps[from] == App { id: old, user, is_protected, ..copy.clone() })?;
+                need(self.apps.insert(name, copy).is_none())?;
             }
             Step::AddSql(name, engine) => {
                 need(!std::mem::replace(&mut self.has_had_sql, true))?;
@@ -150,6 +192,10 @@ impl State {
             Step::ComposeUp | Step::ComposePromote => self.project = Some(true),
             Step::ComposeDown => need(self.project.replace(false)?)?,
             Step::ComposeStart => need(!self.project.replace(true)?)?,
+            Step::ToggleProjectLogin => {
+                self.project?;
+                flip(&mut self.has_project_login);
+            }
             Step::KillWriter => need(self.project?)?,
             Step::Drain(_) => need(!self.apps.is_empty())?,
             Step::ToggleHost(name) => {
@@ -185,7 +231,9 @@ impl State {
             }
             Step::RemoveRedis(_) => drop(app.keys.take()?),
             Step::RemoveSql(_) => drop(app.rows.take()?),
-            Step::RotateRedis(_) | Step::SwitchRedis(_) | Step::ReplanRedis(_) => need(app.keys.is_some())?,
+            Step::RotateRedis(_) | Step::SwitchRedis(_) | Step::ReplanRedis(_) | Step::DetachRedis(_) => {
+                need(app.keys.is_some())?
+            }
             Step::RollBackSql(_) => {
                 need(app.rows.is_some() && self.has_time_of(app))?;
                 app.rows = Some(saved?.rows.clone()?);
@@ -198,6 +246,10 @@ impl State {
             Step::TogglePort(_) => flip(&mut app.has_port),
             Step::ToggleDomain(_) => flip(&mut app.has_domain),
             Step::ToggleToken(_) => flip(&mut app.has_token),
+            Step::ToggleTcp(_) => flip(&mut app.has_tcp),
+            Step::ToggleProtection(_) => flip(&mut app.is_protected),
+            Step::ToggleGuard(_, guard) => app.guards = &app.guards ^ &[guard].into(),
+            Step::ToggleUser(_, mark) => app.user = app.user.xor(Some(mark)),
             Step::TogglePreview(..) => flip(&mut app.has_preview),
             Step::ResetPreview(_) => need(app.has_preview)?,
             Step::Snapshot(_, mark) => app.snapshot = Some((mark, app.files.clone()?)),
@@ -214,7 +266,7 @@ impl State {
                 app.keys = Some(saved?.keys.clone()?);
             }
             Step::RestoreApp(_) => {
-                let App { code, mark, files, keys, rows, settings, has_domain, .. } =
+                let App { code, mark, files, keys, rows, settings, has_domain, has_tcp, .. } =
                     saved.filter(|saved| app.has_storage_of(saved) && self.has_time_of(app))?.clone();
                 let has_domain = has_domain || app.has_domain;
                 let is_on = |index: &usize| match SETTINGS[*index].restore {
@@ -231,6 +283,7 @@ impl State {
                     rows,
                     settings,
                     has_domain,
+                    has_tcp: has_tcp || app.has_tcp,
                     has_volume_backup: false,
                     ..app.clone()
                 };

@@ -2,6 +2,7 @@
 
 use stdx::Rng;
 
+use super::guard::{Guard, MISTAKES};
 use super::setting::SETTINGS;
 use super::state::State;
 
@@ -76,10 +77,20 @@ pub enum Step {
     ToggleDomain(Name),
     /// Create a token for the app, or revoke it.
     ToggleToken(Name),
-    /// Invite a user for the app, change their role, give them a token, and remove them.
-    Employ(Name, u32),
-    /// Protect the app, and lift that. In between, no token can delete it.
-    Protect(Name),
+    /// Invite a user for the app, change their role and give them a token; or remove that user.
+    ToggleUser(Name, u32),
+    /// Protect the app, or lift that.
+    ToggleProtection(Name),
+    /// Give the app a guard, or remove it.
+    ToggleGuard(Name, Guard),
+    /// Add a TCP route to the app, or remove it.
+    ToggleTcp(Name),
+    /// Run the mistaken command with this index.
+    Mistake(Name, usize),
+    /// Detach the Redis, and attach it again.
+    DetachRedis(Name),
+    /// Give the service of the Compose project a login by a command, or remove it.
+    ToggleProjectLogin,
     /// Push a branch with this code, or end its preview.
     TogglePreview(Name, u32),
     /// Give its preview new data.
@@ -192,12 +203,11 @@ impl From<Step> for Move {
 /// A part of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// The arguments of `slipway`. `TIME` stands for the end of the last backup, `JOB` for the writer's job, and `HOST1` for a host.
+    /// The arguments of `slipway`. `TIME` stands for the end of the last backup, `JOB` for the writer's job, `HOST1` for a host,
+    /// and `REDIS` for the app's Redis.
     Cli(String),
     /// The same for a command that may fail.
     Attempt(String),
-    /// The same for a command that every token must be refused.
-    Refused(String),
     Push {
         app: Name,
         branch: &'static str,
@@ -220,7 +230,10 @@ pub(super) enum Action {
 
 impl Step {
     /// The number of features.
-    pub(super) const FEATURES: usize = 20;
+    pub(super) const FEATURES: usize = 21;
+
+    /// The first of the features that concern all others: protection and guards.
+    pub(super) const FIRST_OF_ACCESS: usize = 19;
 
     /// The steps of a feature, the frequent ones twice. Feature 0 writes data and returns it to a backup, which must work with all others.
     pub(super) fn of_feature(feature: usize, app: Name, mark: u32, rng: &mut Rng) -> Vec<Step> {
@@ -229,6 +242,7 @@ impl Step {
         let data = [Create(app, mark), AddVolume(app), AddRedis(app), Write(app, mark)];
         let back = [Backup, RestoreApp(app), RestoreApp(app), RestoreVolume(app), RollBackRedis(app)];
         let engine = [Engine::Postgres, Engine::Mysql][rng.index(2)];
+        let guard = Guard::ALL[rng.index(Guard::ALL.len())];
         let all: [&[Step]; Step::FEATURES] = [
             &[&data[..], &back].concat(),
             &[
@@ -243,20 +257,21 @@ impl Step {
             &[Toggle(app, 3 + rng.index(2)), Toggle(app, 5 + rng.index(2)), ToggleDomain(app)],
             &[Connect(app)],
             &[Rename(app, other), Rename(other, third)],
-            &[Create(other, mark), Import(third, other, mark), Import(other, third, mark)],
+            &[Create(other, mark), ToggleGuard(other, guard), Import(third, other, mark), Import(other, third, mark)],
             &[Delete(app), Undelete(app), Purge(app)],
             &[Create(other, mark), ToggleLink(app, other), TogglePort(app), TogglePort(app), ToggleToken(app)],
             &[TogglePreview(app, mark), ResetPreview(app)],
             &[Snapshot(app, mark), Write(app, mark), RestoreSnapshot(app), RestoreSnapshot(app)],
             &[RemoveRedis(app), RotateRedis(app)],
             &[AddSql(app, engine), RollBackSql(app), RemoveSql(app)],
-            &[ComposeUp, ComposeDown, ComposeStart, ComposePromote, KillWriter],
+            &[ComposeUp, ComposeDown, ComposeStart, ComposePromote, KillWriter, ToggleProjectLogin],
             &[Drain(1 + rng.index(2)), MoveVolume(app)],
             &[ToggleHost(app), RollBackRedis(app)],
             &[ToggleClock, RestoreVolume(app)],
             &[AddStandby(app), RemoveStandby(app), PromoteStandby(app)],
             &[SwitchRedis(app), ReplanRedis(app)],
-            &[Employ(app, mark), Protect(app)],
+            &[ToggleUser(app, mark), ToggleProtection(app), DetachRedis(app), Mistake(app, rng.index(MISTAKES.len()))],
+            &[ToggleGuard(app, guard), ToggleGuard(app, guard), ToggleTcp(app)],
         ];
         all[feature].to_vec()
     }
@@ -285,8 +300,12 @@ impl Step {
             | TogglePort(app)
             | ToggleDomain(app)
             | ToggleToken(app)
-            | Employ(app, _)
-            | Protect(app)
+            | ToggleUser(app, _)
+            | ToggleProtection(app)
+            | ToggleGuard(app, _)
+            | ToggleTcp(app)
+            | Mistake(app, _)
+            | DetachRedis(app)
             | RestoreSnapshot(app)
             | RestoreVolume(app)
             | MoveVolume(app)
@@ -308,7 +327,7 @@ impl Step {
             | Purge(app)
             | RestoreApp(app) => vec![app],
             Backup | ComposeUp | ComposeDown | ComposeStart | ComposePromote | KillWriter | Drain(_)
-            | ToggleHost(_) | ToggleClock => Vec::new(),
+            | ToggleHost(_) | ToggleClock | ToggleProjectLogin => Vec::new(),
         }
     }
 
@@ -318,7 +337,9 @@ impl Step {
         match self {
             Toggle(_, index) => Some(SETTINGS[index].role),
             AddStandby(_) | SwitchRedis(_) | AddSql(..) | RollBackSql(_) | RemoveSql(_) | RotateRedis(_) | Purge(_)
-            | ComposeDown => Some(Caller::Admin),
+            | ComposeDown | ToggleProtection(_) | ToggleGuard(..) | ToggleTcp(_) | DetachRedis(_) => {
+                Some(Caller::Admin)
+            }
             SetMark(..) | Promote(..) | AddVolume(_) | Restart(_) | ComposeStart => Some(Caller::Deployer),
             AddRedis(_) | Rename(..) | Delete(_) | Undelete(_) | ToggleLink(..) | ToggleDomain(_) | RemoveRedis(_)
             | RollBackRedis(_) | MoveVolume(_) | RestoreVolume(_) => Some(Caller::Admin),
@@ -337,23 +358,17 @@ impl Step {
     }
 }
 
-fn employment(app: Name, mark: u32) -> Vec<Action> {
-    let user = format!("u{mark}");
-    let lines = [
-        format!("user invite {user} --role app-preview --for {app}"),
-        format!("user grant {user} --role app-deploy --for {app}"),
-        format!("token create {user} --role app-deploy --for {app}"),
-        format!("user assign {user} --token {user}"),
-        format!("user revoke {user} --for {app}"),
-        format!("user remove {user} --yes"),
-    ];
-    lines.map(Action::Cli).into()
-}
-
-fn protection(app: Name) -> Vec<Action> {
-    let refused = [format!("delete {app} --yes"), format!("apps unprotect {app}")].map(Action::Refused);
-    [&[Action::Cli(format!("apps protect {app}"))], &refused[..], &[Action::Cli(format!("apps unprotect {app}"))]]
-        .concat()
+fn toggle_user(app: Name, user: Option<u32>, mark: u32) -> Vec<Action> {
+    let lines = match user {
+        Some(mark) => vec![format!("user revoke u{mark} --for {app}"), format!("user remove u{mark} --yes")],
+        None => vec![
+            format!("user invite u{mark} --role app-preview --for {app}"),
+            format!("user grant u{mark} --role app-deploy --for {app}"),
+            format!("token create u{mark} --role app-deploy --for {app}"),
+            format!("user assign u{mark} --token u{mark}"),
+        ],
+    };
+    lines.into_iter().map(Action::Cli).collect()
 }
 
 impl Move {
@@ -371,6 +386,7 @@ impl Move {
             _ => Caller::Root,
         };
         let disturbance = match rng.below(10) {
+            _ if matches!(step, Step::DetachRedis(_)) => Disturbance::None,
             0 | 1 if step.role().is_some() => Disturbance::Interrupt(50 + rng.below(1_000)),
             2 if step.role().is_some() => Disturbance::KillController(rng.below(600)),
             3..9 if step.is_destructive() => Disturbance::Undo,
@@ -379,13 +395,27 @@ impl Move {
         Move { step, caller, disturbance }
     }
 
-    /// Whether its caller has the role for it.
-    pub(super) fn is_permitted(self) -> bool {
-        self.caller >= self.step.role().unwrap_or(Caller::Root)
+    /// Whether it is no mistake, its caller has the role for it, and no person has to confirm it.
+    pub(super) fn is_permitted(self, state: &State) -> bool {
+        let least = if state.needs_person(self.step) { None } else { self.step.role() };
+        !matches!(self.step, Step::Mistake(..)) && self.caller >= least.unwrap_or(Caller::Root)
     }
 
     /// Its parts, in a state that it fits.
     pub(super) fn actions(self, state: &State) -> Vec<Action> {
+        let mut actions = self.commands(state);
+        actions.extend((self.disturbance == Disturbance::Undo).then_some(Action::Undo));
+        if let Step::RestoreSnapshot(name) = self.step {
+            actions.push(Action::Cli(format!("scale web=1 --app {name}")));
+        }
+        if !self.is_permitted(state) {
+            actions.truncate(1);
+        }
+        actions
+    }
+
+    #[expect(clippy::too_many_lines, reason = "a table with a row for each step")]
+    fn commands(self, state: &State) -> Vec<Action> {
         use Step::*;
         let name = self.step.names().first().copied().unwrap_or_default();
         let app = state.apps.get(name).cloned().unwrap_or_default();
@@ -398,7 +428,7 @@ impl Move {
         let global = |words: &str| Action::Cli(words.to_owned());
         let push = |branch, code, is_broken| Action::Push { app: name, branch, code, is_broken };
         let toggle = |is_on: bool, on: &str, off: &str| vec![cli(if is_on { off } else { on })];
-        let mut actions = match self.step {
+        match self.step {
             Create(_, code) => vec![global(&format!("create {name} --no-remote")), push("main", code, false)],
             Write(_, mark) => [Action::Write(name, mark)]
                 .into_iter()
@@ -429,8 +459,19 @@ impl Move {
             }
             ToggleToken(_) if app.has_token => vec![global(&format!("token remove for-{}", app.id))],
             ToggleToken(_) => vec![global(&format!("token create for-{} --role app-read --for {name}", app.id))],
-            Employ(_, mark) => employment(name, mark),
-            Protect(_) => protection(name),
+            ToggleUser(_, mark) => toggle_user(name, app.user, mark),
+            ToggleProtection(_) => toggle(app.is_protected, "apps protect", "apps unprotect"),
+            ToggleGuard(_, guard) => {
+                vec![cli(&format!("route visitors {}", guard.toggle(app.guards.contains(&guard))))]
+            }
+            ToggleProjectLogin => vec![global(&format!(
+                "route visitors {} --app project-writer",
+                Guard::Login.toggle(state.has_project_login)
+            ))],
+            ToggleTcp(_) if app.has_tcp => vec![cli(&format!("route remove tcp:{}", app.tcp_port()))],
+            ToggleTcp(_) => vec![cli(&format!("route add tcp:{}", app.tcp_port()))],
+            Mistake(_, index) => vec![cli(MISTAKES[index])],
+            DetachRedis(_) => vec![cli("resource detach redis"), cli("resource attach REDIS")],
             TogglePreview(..) if app.has_preview => vec![cli("previews end try")],
             TogglePreview(_, code) => vec![cli("previews on"), push("try", code, false)],
             ResetPreview(_) => vec![cli("previews reset try")],
@@ -482,10 +523,7 @@ impl Move {
             ToggleHost(_) if state.is_host_away => vec![Action::PowerOn],
             ToggleHost(app) => vec![Action::PowerOff(app)],
             ToggleClock => vec![Action::SetClocks(if state.is_clock_ahead() { 0 } else { 780 })],
-        };
-        actions.extend((self.disturbance == Disturbance::Undo && self.is_permitted()).then_some(Action::Undo));
-        actions.extend(matches!(self.step, RestoreSnapshot(_)).then(|| cli("scale web=1")));
-        actions
+        }
     }
 
     /// Its parts as a person would repeat them.
@@ -498,7 +536,6 @@ impl Move {
         };
         let line = |action| match action {
             Action::Cli(words) | Action::Attempt(words) => format!("slipway {words}"),
-            Action::Refused(words) => format!("slipway {words}  # with a token of each role"),
             Action::Push { app, branch, code, is_broken } => {
                 format!(
                     "git push {app} {branch}  # code {code}{}",

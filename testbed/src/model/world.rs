@@ -14,6 +14,7 @@ use self::terminal::Terminal;
 use super::observe::{self, PROJECT, View, WRITER};
 use super::state::State;
 use super::step::{Action, Caller, Disturbance, Move, Step};
+use super::visit::{Address, AnonymousClient, Member};
 use super::{Failure, Rule, Violation};
 use crate::cluster::Options;
 use crate::shell::Output;
@@ -63,6 +64,8 @@ pub struct World {
     commands: usize,
     /// The spellings to replace for the binary under test.
     spellings: &'static [(&'static str, &'static str)],
+    /// Whether that binary has `route visitors`.
+    has_guards: bool,
     _backups: TempDir,
 }
 
@@ -101,6 +104,7 @@ impl World {
         let terminal = Terminal::open(host);
         let is_old = !host.slipway(&["pg", "restore", "--help"]).ok().contains("--at");
         World {
+            has_guards: host.slipway(&["route", "visitors", "--help"]).code == 0,
             hosts,
             terminal,
             away: None,
@@ -135,6 +139,10 @@ impl World {
         &self.hosts.hosts[0]
     }
 
+    fn member(&self) -> Member<'_> {
+        self.terminal.member(self.host())
+    }
+
     /// Run the moves that fit, end all faults, and remove everything that the moves have created.
     ///
     /// # Errors
@@ -143,7 +151,8 @@ impl World {
         let mut state = State::default();
         let mut played = Vec::new();
         let mut run = |world: &mut World, one: Move, state: &mut State| {
-            let Some(after) = state.expect(&one) else { return Ok(()) };
+            let is_known = world.has_guards || !matches!(one.step, Step::ToggleGuard(..) | Step::ToggleProjectLogin);
+            let Some(after) = state.expect(&one).filter(|_| is_known) else { return Ok(()) };
             played.push(one);
             one.lines(state).iter().for_each(|line| say(line));
             world.take(one, state, after).map(|after| *state = after)
@@ -158,6 +167,10 @@ impl World {
 
     /// Carry out a move, and check the rules. Returns the state that the cluster is then in.
     fn take(&mut self, one: Move, before: &State, after: State) -> Result<State, Violation> {
+        self.terminal.stranger = AnonymousClient::between([before, &after]);
+        if !one.is_permitted(before) {
+            return self.refuse(one, before).map(|()| after);
+        }
         let actions = one.actions(before);
         let is_disturbed = matches!(one.disturbance, Disturbance::Interrupt(_) | Disturbance::KillController(_));
         let mut printed = String::new();
@@ -172,11 +185,9 @@ impl World {
                 output = self.act(action, Move { disturbance: Disturbance::None, ..one }, "", due)?.unwrap();
             }
             printed = format!("{}{}", output.stdout, output.stderr);
-            let must_fail = !one.is_permitted() || matches!(one.step, Step::PushBroken(..));
+            let must_fail = matches!(one.step, Step::PushBroken(..));
             match action {
-                _ if must_fail && output.code == 0 => {
-                    return Err(broken(if one.is_permitted() { Rule::ExitStatus } else { Rule::Access }, &output));
-                }
+                _ if must_fail && output.code == 0 => return Err(broken(Rule::ExitStatus, &output)),
                 _ if must_fail || output.code == 0 || is_disturbed => {}
                 Action::Attempt(_) => {}
                 Action::Undo => return Err(broken(Rule::Undo, &output)),
@@ -195,26 +206,44 @@ impl World {
             .map_err(|one| Violation { evidence: format!("{}\nafter this output:\n{printed}", one.evidence), ..one })
     }
 
+    /// Carry out a move that must be refused.
+    fn refuse(&mut self, one: Move, state: &State) -> Result<(), Violation> {
+        let due = if state.is_host_away { Due::AfterRecovery } else { Due::Now };
+        let before = eventually(due.limit(), || observe::records(self.host(), state))?;
+        let output = self.act(&one.actions(state)[0], one, "", due)?.unwrap();
+        if output.code == 0 {
+            return Err(broken(if one.caller == Caller::Root { Rule::ExitStatus } else { Rule::Access }, &output));
+        }
+        let after = eventually(due.limit(), || observe::records(self.host(), state))?;
+        if let Some((path, old)) = before.iter().find(|(path, old)| after[*path] != **old) {
+            return Err(broken(
+                Rule::Refusal,
+                &format!("{output}\nchanged {path}\n  from {old:?}\n  to   {:?}", after[path]),
+            ));
+        }
+        self.check(one, state, &output.stderr, due).map_err(|one| match one.rule {
+            Rule::ExitStatus => Violation { rule: Rule::Refusal, ..one },
+            _ => one,
+        })
+    }
+
     /// Returns the output of an action that has any.
     fn act(&mut self, action: &Action, one: Move, printed: &str, due: Due) -> Result<Option<Output>, Violation> {
         self.commands += 1;
         let limit = if self.away.is_some() { PATIENCE } else { LIMIT };
         match action {
-            Action::Refused(words) => {
-                for caller in [Caller::Reader, Caller::Contractor, Caller::Deployer, Caller::Admin] {
-                    let words = Vec::from_iter(words.split(' '));
-                    let output = self.terminal.slipway(self.host(), Move { caller, ..one }, &words, limit);
-                    if output.code == 0 {
-                        return Err(broken(Rule::Access, &output));
-                    }
-                }
-            }
             Action::Cli(words) | Action::Attempt(words) => {
                 if one.step == Step::KillWriter {
                     let jobs = || {
                         Ok(self.host().controller().call_query(&endpoints::JOBS, &[WRITER], &[("ended", "no")], &())?)
                     };
                     self.words.insert("JOB".to_owned(), eventually(LIMIT, jobs)?[0].id.to_string());
+                }
+                if let Step::DetachRedis(app) = one.step {
+                    let resources =
+                        eventually(LIMIT, || Ok(self.host().controller().call(&endpoints::RESOURCES, &[app], &())?))?;
+                    let redis = resources.iter().find(|resource| resource.env.contains_key("REDIS_URL"));
+                    self.words.extend(redis.map(|redis| ("REDIS".to_owned(), redis.id.to_string())));
                 }
                 let words = self.spellings.iter().fold(words.clone(), |words, (new, old)| words.replace(new, old));
                 let words =
@@ -237,7 +266,7 @@ impl World {
                 return Ok(Some(self.terminal.slipway(self.host(), one, &undo, limit)));
             }
             Action::Write(app, mark) => eventually(due.limit(), || {
-                let answer = observe::get(self.host(), app, &format!("/write/{mark}"))?;
+                let answer = self.member().get(app, &format!("/write/{mark}"))?;
                 ensure!(answer.status == 200, "{app} answers {}: {}", answer.status, answer.body);
                 Ok(())
             })?,
@@ -277,7 +306,7 @@ impl World {
         let violation = |found: View| found.violation(expected.last().unwrap(), &Self::named(one, states[0]), rule);
         let index_of = |found: &View| expected.iter().position(|view| view == found);
         if due == Due::Now {
-            let found = View::read(self.host(), false).map_err(|error| broken(rule, &format!("{error:#}")))?;
+            let found = View::read(self.member(), false).map_err(|error| broken(rule, &format!("{error:#}")))?;
             if index_of(&found).is_none() {
                 return Err(violation(found));
             }
@@ -294,7 +323,7 @@ impl World {
         }
         let mut deadline = None;
         eventually(LIMIT, || {
-            let found = View::read(self.host(), self.away.is_some())?;
+            let found = View::read(self.member(), self.away.is_some())?;
             let now = os::clock::now();
             match index_of(&found) {
                 Some(index) => Ok(Ok(index)),
@@ -313,10 +342,11 @@ impl World {
         self.settle(one, &[state], due)?;
         if state.project == Some(true)
             && !state.is_host_away
-            && eventually(LIMIT, || observe::has_had_two_writers(self.host()))?
+            && eventually(LIMIT, || observe::has_had_two_writers(self.member()))?
         {
             return Err(broken(Rule::OneWriter, &"a job of the project started before the previous one had exited"));
         }
+        self.check_guards(state, due)?;
         let named = one.step.names().into_iter().filter(|name| state.apps.contains_key(name));
         if let Some(path) =
             eventually(due.limit(), || observe::leak(&self.terminal.reader(self.host()), named.clone()))?
@@ -329,6 +359,30 @@ impl World {
                 if output.code != 0 {
                     return Err(broken(Rule::NextStep, &output));
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// The public apps are the control: the same stranger must reach them in every way.
+    fn check_guards(&self, state: &State, due: Due) -> Result<(), Violation> {
+        if let Some(way) = self.terminal.stranger.admitted_at() {
+            return Err(broken(Rule::Private, &format!("a stranger was admitted during the command, at {way}")));
+        }
+        let project = (state.project == Some(true)).then_some((WRITER, state.has_project_login));
+        for (name, is_private) in state.apps.iter().map(|(name, app)| (*name, app.is_private())).chain(project) {
+            for way in eventually(due.limit(), || Address::all(self.host(), name))? {
+                let mut running = self.hosts.hosts.iter().enumerate().filter(|(place, _)| self.away != Some(*place));
+                if is_private && let Some((place, _)) = running.find(|(_, host)| way.admits_stranger(host)) {
+                    return Err(broken(Rule::Private, &format!("host {place} admits a stranger to {name} at {way:?}")));
+                }
+                eventually(due.limit(), || {
+                    ensure!(
+                        is_private || state.is_host_away || way.admits_stranger(self.host()),
+                        "{name} does not answer at {way:?}"
+                    );
+                    Ok(())
+                })?;
             }
         }
         Ok(())
@@ -421,6 +475,9 @@ impl World {
                 controller.call(&endpoints::TOKENS, &[], &())?.iter().filter(|token| token.name.starts_with("for-"))
             {
                 controller.call(&endpoints::TOKEN_DELETE, &[&token.name], &())?;
+            }
+            for user in observe::users(&controller)? {
+                let _ = host.slipway(&["user", "remove", &user.name, "--yes"]);
             }
             let (system, others): (Vec<_>, Vec<_>) =
                 api::objects::APPS.select(&store, Some)?.into_iter().partition(|row| row.value.is_system());

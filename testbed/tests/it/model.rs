@@ -1,7 +1,7 @@
 //! The whole product against its model: random sequences, and those that a release has failed.
 
 use testbed::model::Step::*;
-use testbed::model::{self, Caller, Disturbance, Move, Step, World};
+use testbed::model::{self, Caller, Disturbance, Guard, Move, Step, World};
 
 fn undone(step: Step) -> Move {
     Move { disturbance: Disturbance::Undo, ..step.into() }
@@ -33,7 +33,7 @@ fn plain(steps: &[Step]) -> Vec<Move> {
 #[test]
 fn cluster_agrees_with_the_model_on_a_rename_a_refusal_and_an_undelete() {
     let mut moves = plain(&[Create("shop", 1), Create("blog", 2), AddVolume("shop"), Write("shop", 3)]);
-    moves.extend(plain(&[Rename("shop", "wiki"), SetMark("blog", 4)]));
+    moves.extend(plain(&[ToggleGuard("shop", Guard::Login), Rename("shop", "wiki"), SetMark("blog", 4)]));
     moves.push(Move { caller: Caller::Deployer, ..Delete("blog").into() });
     moves.extend(plain(&[Delete("wiki"), Undelete("wiki")]));
     assert_none_is_skipped(&moves);
@@ -62,7 +62,6 @@ fn cluster_commands_change_only_what_they_name_and_can_be_undone() {
     play(&[
         plain(&names),
         data,
-        plain(&[Create("shop", 1), Employ("shop", 2), Protect("shop"), Delete("shop")]),
         plain(&[ComposeUp, ComposeUp, ComposePromote, KillWriter]),
         plain(&[Create("shop", 1), TogglePreview("shop", 2), ResetPreview("shop")]),
     ]);
@@ -108,4 +107,26 @@ fn cluster_keeps_its_data_through_standbys_and_changes_of_plan() {
     let redis =
         [SwitchRedis(app), Write(app, 6), ReplanRedis(app), RotateRedis(app), RollBackRedis(app), SwitchRedis(app)];
     play(&[plain(&[&start[..], &promotions, &others, &redis].concat())]);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_keeps_private_apps_private_and_refuses_commands_as_a_whole() {
+    let app = "shop";
+    let mut refusals = plain(&[Create(app, 1), AddRedis(app), ToggleUser(app, 2), ToggleProtection(app)]);
+    let harms = [DetachRedis(app), RemoveRedis(app), Delete(app), ToggleProtection(app)];
+    refusals.extend(harms.map(|step| Move { caller: Caller::Admin, ..step.into() }));
+    refusals.extend((0..8).map(|index| Move::from(Mistake(app, index))));
+    refusals.extend(plain(&[DetachRedis(app), Delete(app), Undelete(app), ToggleUser(app, 3)]));
+    let routes = [ToggleTcp(app), ToggleDomain(app)];
+    let guarded = [TogglePreview(app, 2), ToggleGuard(app, Guard::Login), RestoreApp(app), Rename(app, "blog")];
+    let restored = [&[Create(app, 1)][..], &routes, &[Backup], &routes, &guarded].concat();
+    let copied =
+        [Create(app, 1), ToggleGuard(app, Guard::Password), ToggleGuard(app, Guard::Addresses), Import("blog", app, 2)];
+    play(&[
+        refusals,
+        plain(&restored),
+        plain(&copied),
+        plain(&[ComposeUp, ToggleProjectLogin, ComposeUp, ComposePromote]),
+    ]);
 }

@@ -237,11 +237,7 @@ fn cluster_ready_made_app_is_pinned_and_closed_to_strangers() {
     has(&laptop.sh("slipway compose new notes --catalog all.json").failed(), &["exists already"]);
     // No job reaches a mirror on the loopback address.
     let _ = host.slipway(&["image", "pull", "example/notes", "--via", "client"]).ok();
-    has(
-        &laptop.said("compose up"),
-        &["web: applied route URL
-web: deploying v1"],
-    );
+    has(&laptop.said("compose up"), &["web: applied password\nweb: deploying v1"]);
     assert_eq!(get(host, "notes-web", "/").status, 401);
     let login = format!(
         "curl -sf --noproxy '*' -u a:{} notes-web.slipway.localhost:{}",

@@ -10,6 +10,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
 use super::super::step::{Caller, Disturbance, Move};
+use super::super::visit::{AnonymousClient, Member};
 use crate::Cluster;
 use crate::shell::{self, Output};
 
@@ -39,6 +40,8 @@ pub(super) struct Terminal {
     dir: PathBuf,
     /// The variables that log in as each [`Caller`] below root.
     logins: Vec<[(&'static str, String); 3]>,
+    /// The visitor who tries the private apps while commands run.
+    pub(super) stranger: AnonymousClient,
 }
 
 impl Terminal {
@@ -48,7 +51,7 @@ impl Terminal {
         let _ = shell::sh("cp", &["-r", from.to_str().unwrap(), dir.to_str().unwrap()]).ok();
         let logins =
             ["app-read", "app-preview", "app-deploy", "app-admin"].map(|role| host.login(&[role, "--role", role]));
-        let terminal = Terminal { dir, logins: logins.into() };
+        let terminal = Terminal { dir, logins: logins.into(), stranger: AnonymousClient::default() };
         let _ =
             shell::run(terminal.command(host, "git".as_ref()).args(["init", "--quiet", "--initial-branch=main"])).ok();
         terminal
@@ -58,6 +61,11 @@ impl Terminal {
         let mut command = host.command(program);
         command.current_dir(&self.dir);
         command
+    }
+
+    pub(super) fn member<'a>(&'a self, host: &'a Cluster) -> Member<'a> {
+        let [.., (_, token)] = &self.logins[Caller::Reader as usize];
+        Member { host, token }
     }
 
     /// The API as `app-read` sees it.
@@ -70,7 +78,7 @@ impl Terminal {
     pub(super) fn slipway(&self, host: &Cluster, one: Move, words: &[&str], limit: Duration) -> Output {
         let mut command = self.command(host, &host.binary());
         command.args(words).envs(self.logins.get(one.caller as usize).into_iter().flatten().cloned());
-        run(host, command, one.disturbance, limit)
+        run(host, &self.stranger, command, one.disturbance, limit)
     }
 
     /// Commit `source` as the app's `version.py`, and push it.
@@ -89,7 +97,7 @@ impl Terminal {
             exec git push --force "$url" "HEAD:refs/heads/$2""#;
         let mut command = self.command(host, "sh".as_ref());
         command.args(["-ec", script]).arg(host.binary()).args([app, branch]);
-        run(host, command, one.disturbance, limit)
+        run(host, &self.stranger, command, one.disturbance, limit)
     }
 
     /// Run a printed listing, in the app's repository if there is an app. Only check the syntax of any other command.
@@ -98,19 +106,30 @@ impl Terminal {
         let is_listing = LISTINGS.contains(&name.as_str()) && app.is_some();
         let mut command = self.command(host, &host.binary());
         command.args(words).args((!is_listing).then_some("--help")).envs(app.map(|app| ("SLIPWAY_APP", app)));
-        run(host, command, Disturbance::None, EXIT_MAX)
+        run(host, &self.stranger, command, Disturbance::None, EXIT_MAX)
     }
 }
 
 /// Run a command in a process group of its own. It gets a Ctrl-C when its time is over.
-fn run(host: &Cluster, mut command: Command, disturbance: Disturbance, limit: Duration) -> Output {
+fn run(
+    host: &Cluster,
+    stranger: &AnonymousClient,
+    mut command: Command,
+    disturbance: Disturbance,
+    limit: Duration,
+) -> Output {
     let path = host.path("model.out");
     let out = File::create(&path).unwrap();
     let start = os::clock::now();
     let mut child =
         command.stdin(Stdio::null()).stdout(out.try_clone().unwrap()).stderr(out).process_group(0).spawn().unwrap();
     let group = Pid::from_raw(child.id().cast_signed());
-    let mut wait = |limit| os::clock::wait_for(limit, || child.try_wait().unwrap());
+    let mut wait = |limit| {
+        os::clock::wait_for(limit, || {
+            stranger.visit(host);
+            child.try_wait().unwrap()
+        })
+    };
     let mut status = match disturbance {
         Disturbance::Interrupt(ms) => wait(Duration::from_millis(ms)),
         Disturbance::KillController(ms) => wait(Duration::from_millis(ms)).or_else(|| {
