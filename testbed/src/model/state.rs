@@ -77,6 +77,8 @@ pub struct State {
     /// Whether the Compose project runs, once it exists.
     pub(super) project: Option<bool>,
     pub(super) has_project_login: bool,
+    /// A promotion leaves out `compose.override.yaml`, whose route only an admin can bring back.
+    lacks_override: bool,
     /// A sequence has one SQL database at most, since each look at it takes a job.
     has_had_sql: bool,
     clock: Clock,
@@ -189,9 +191,12 @@ impl State {
                 need(!std::mem::replace(&mut self.has_had_sql, true))?;
                 self.apps.get_mut(name)?.rows = Some((engine, Marks::new()));
             }
-            Step::ComposeUp | Step::ComposePromote => self.project = Some(true),
+            Step::ComposeUp | Step::ComposePromote => {
+                self.project = Some(true);
+                self.lacks_override = step == Step::ComposePromote;
+            }
             Step::ComposeDown => need(self.project.replace(false)?)?,
-            Step::ComposeStart => need(!self.project.replace(true)?)?,
+            Step::ComposeStart => need(!self.project.replace(true)? && !self.lacks_override)?,
             Step::ToggleProjectLogin => {
                 self.project?;
                 flip(&mut self.has_project_login);

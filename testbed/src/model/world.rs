@@ -245,6 +245,8 @@ impl World {
                     let redis = resources.iter().find(|resource| resource.env.contains_key("REDIS_URL"));
                     self.words.extend(redis.map(|redis| ("REDIS".to_owned(), redis.id.to_string())));
                 }
+                // Only a cluster-admin can manage a resource that has no app.
+                let one = if words.starts_with("resource attach") { Move { caller: Caller::Root, ..one } } else { one };
                 let words = self.spellings.iter().fold(words.clone(), |words, (new, old)| words.replace(new, old));
                 let words =
                     Vec::from_iter(words.split(' ').map(|word| self.words.get(word).map_or(word, String::as_str)));
