@@ -91,6 +91,7 @@ impl SignIn<'_> {
             "is_invitation": self.call.path() == INVITATION_PATH,
             "user_code": self.call.query("code").filter(|_| self.call.path() == INVITATION_PATH),
             "has_users": options.has_users,
+            "usual_origin": options.dashboard.filter(|origin| origin.split("://").nth(1) != self.call.header("host")),
             "provider": options.oidc_issuer.as_ref().and_then(|issuer| issuer.split('/').nth(2)),
             "error": error.as_ref().map(error_data),
         });

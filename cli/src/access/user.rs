@@ -173,7 +173,10 @@ fn show(context: &Context, detail: &UserDetail) -> Result<()> {
     line("User", &format!("{}, {}", user.name, user.state));
     line("Roles", &roles(user));
     user.provider.iter().for_each(|issuer| line("Provider", issuer));
-    user.lapses_at.iter().for_each(|end| line("Lapses", &format!("{end}, unless they sign in there again")));
+    user.lapses_at
+        .iter()
+        .filter(|_| user.state != "removed")
+        .for_each(|end| line("Lapses", &format!("{end}, unless they sign in there again")));
     user.passkeys.iter().for_each(|passkey| {
         line(
             "Passkey",

@@ -317,7 +317,15 @@ fn show_settings(settings: &PreviewSettings, all: &endpoints::Previews) {
     let state = |is_own: bool, has: fn(&Audience) -> bool| {
         let parents =
             Vec::from_iter(all.visitors.iter().filter(|(_, visitors)| has(visitors)).map(|(name, _)| name.as_str()));
-        if is_own || parents.is_empty() { on_or_off(is_own) } else { format!("on, as for {}", parents.join(", ")) }
+        if is_own || parents.is_empty() {
+            on_or_off(is_own)
+        } else {
+            format!(
+                "on, as for {}{}",
+                parents.join(", "),
+                if settings.source.is_some() { " or its forked data" } else { "" }
+            )
+        }
     };
     let lists = all.visitors.iter().filter(|(_, one)| !one.allow.is_empty() || !one.deny.is_empty());
     let password = match &all.password {

@@ -55,7 +55,11 @@ fn put(old: App, visitors: Audience) -> Change {
     if old.visitors == visitors {
         return Change::new();
     }
-    let change = Change::new().compared(&old.visitors, &visitors);
+    let change = Change::new().compared(&old.visitors, &visitors).with_password(
+        &old.id,
+        old.visitors.password_sha256.as_ref(),
+        visitors.password_sha256.as_ref(),
+    );
     let app = App { visitors, updated_at: Some(now_text()), ..old };
     apps::publish_visitors(previews::put(change, &app), &app)
 }

@@ -180,7 +180,8 @@ pub(crate) fn change_app(
         app.updated_at = Some(now_text());
         let mut change = Change::new().compared(&old, &app);
         if app.previews != old.previews {
-            change = change.authored("previews", String::new(), Some(&app.id));
+            let [before, after] = [&old, &app].map(|one| one.previews.as_ref()?.password_sha256.as_ref());
+            change = change.authored("previews", String::new(), Some(&app.id)).with_password(&app.id, before, after);
         }
         let change = change.with(|txn| apps::put(txn, &app)).tell(Some(&app.id), "app", app.id.as_str(), json(&app));
         Ok((change, app))

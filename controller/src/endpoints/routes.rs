@@ -255,6 +255,8 @@ pub(crate) fn draft_update(controller: &Controller, call: &Call, new: &NewRoute)
     }
     let old = one(controller, call)?;
     let (change, route) = settle(controller, call, &app, Route { updated_at: Some(now_text()), ..route }, new)?;
+    let change =
+        change.with_password(&app.id, old.policy.password_sha256.as_ref(), route.policy.password_sha256.as_ref());
     Ok((change.compared(&old, &route), route))
 }
 

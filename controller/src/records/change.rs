@@ -143,6 +143,14 @@ impl Change {
         self
     }
 
+    /// Record the author of a new password, who has seen it.
+    pub(crate) fn with_password(self, app: &AppId, old: Option<&String>, new: Option<&String>) -> Change {
+        match new.filter(|_| new != old) {
+            Some(digest) => self.authored("password", format!("{digest:.12}"), Some(app)),
+            None => self,
+        }
+    }
+
     /// File the audit entry under these apps, for an object whose events belong to none.
     pub(crate) fn filed_under(mut self, apps: impl IntoIterator<Item = AppId>) -> Change {
         self.remarks.apps.extend(apps);

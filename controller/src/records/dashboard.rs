@@ -1,7 +1,7 @@
 //! The routes of the dashboard's system app.
 
 use api::dashboard::{APP, APP_ID, HOST, SESSIONS, is_localhost};
-use api::objects::{APP_NAMES, APPS};
+use api::objects::{APP_NAMES, APPS, SETTINGS, SIGN_IN_SETTING, Setting};
 use store_client::StoreClient;
 use types::app::App;
 use types::route::Route;
@@ -48,6 +48,17 @@ pub(crate) fn first_route(store: &StoreClient, domain: &str) -> Result<Change, A
     add_route(store, Change::new(), &app, free_name(store, domain, &[HOST, APP])?)
 }
 
+/// The change that has people sign in at a host name, if the dashboard has that or can get it.
+pub(crate) fn choose(store: &StoreClient, host: &str) -> Result<Option<Change>, ApiError> {
+    let Some(app) = APPS.get(store, &[APP_ID])?.map(|row| row.value) else { return Ok(None) };
+    let known = routes::within(store, host)?;
+    if known.iter().any(|row| row.value.parent_ref != routes::parent_of(&app)) {
+        return Ok(None);
+    }
+    let change = add_route(store, Change::new(), &app, known.is_empty().then(|| host.to_owned()))?;
+    Ok(Some(change.with(|txn| SETTINGS.put_in(txn, &[SIGN_IN_SETTING], &Setting { value: host.to_owned() }))))
+}
+
 /// The change that moves the dashboard away from a host name that a restored app has.
 pub(crate) fn vacate(controller: &Controller, name: &str) -> Result<Change, ApiError> {
     let store = &controller.store;
@@ -80,7 +91,7 @@ pub(crate) struct Address {
 pub(crate) fn addresses(controller: &Controller) -> Result<Vec<Address>, ApiError> {
     let store = &controller.store;
     let current = format!(".{}", controller.domain()?);
-    let chosen = controller.setting(api::objects::SIGN_IN_SETTING)?;
+    let chosen = controller.setting(SIGN_IN_SETTING)?;
     let mut all = Vec::new();
     for mut route in routes::of_app(store, &app(store)?)? {
         if !route.owns_domain() || route.domain.starts_with('*') {

@@ -143,6 +143,7 @@ impl Location {
                     .flatten()
                     .map(|row| (format!("the link to {}", row.value.name), format!("link remove {}", row.value.name)))
             }
+            "password" => password(store, app, id)?,
             "database_login" => database_login(store, app, id)?,
             _ => None,
         })
@@ -151,6 +152,24 @@ impl Location {
 
 /// An object in words, and the command that ends it.
 type Found = Option<(String, String)>;
+
+/// The password whose digest begins with `start`.
+fn password(store: &StoreClient, app: &App, start: &str) -> Result<Found, ApiError> {
+    let is_it = |digest: &Option<String>| digest.as_ref().is_some_and(|digest| digest.starts_with(start));
+    if is_it(&app.visitors.password_sha256) {
+        return Ok(Some(("the password".to_owned(), "route visitors password=on".to_owned())));
+    }
+    if app.previews.as_ref().is_some_and(|settings| is_it(&settings.password_sha256)) {
+        return Ok(Some(("the password for previews".to_owned(), "previews on --password".to_owned())));
+    }
+    let name = super::routes::of_app(store, app)?
+        .iter()
+        .find(|route| is_it(&route.policy.password_sha256))
+        .map(exposure::name);
+    Ok(name.map(|name| {
+        (format!("the password for {name}"), format!("route update {} password_sha256=DIGEST", wording::quoted(&name)))
+    }))
+}
 
 fn database_login(store: &StoreClient, datastore: &App, name: &str) -> Result<Found, ApiError> {
     let id = datastore.id.as_str();

@@ -185,6 +185,10 @@ fn preview_of_another_app_gets_the_guard_of_the_data_that_it_forks() {
     admin.ok("route visitors allow=192.0.2.1 --yes --app live");
     cli.ok("deploy box:1 --preview late");
     assert_eq!(all(), [false, false]);
+    cli.ok("route visitors allow=127.0.0.1");
+    admin.ok("route visitors login=on --app live");
+    cli.ok("deploy box:1 --preview last");
+    assert_eq!(all(), [false; 3], "a list of the parent does not replace the login");
 }
 
 #[test]
@@ -213,4 +217,36 @@ fn preview_follows_a_route_whose_guards_are_tightened() {
         types::audience::Audience::of_policy(&world.client.call(&endpoints::ROUTES, &[app], &()).unwrap()[0].policy)
     };
     assert_eq!(guards(preview.as_str()), guards("blog"));
+}
+
+#[test]
+fn renamed_service_is_not_published_without_its_guard() {
+    let (_cluster, router, cli) = start();
+    let write = |name: &str, more: &str| {
+        let settings = format!("{{routes: [{{domain: office.example.com}}], {more}}}");
+        cli.write(
+            "compose.yaml",
+            format!("name: crm\nservices:\n  {name}: {{image: 'box:1', ports: [8080], x-slipway: {settings}}}"),
+        );
+    };
+    write("ui", "");
+    cli.ok("compose up");
+    cli.ok("route visitors password=on --app crm-ui");
+    write("web", "");
+    has(&cli.fails("compose up --remove-orphans"), &["the new service web would admit everybody"]);
+    write("web", "visitors: {login: false}");
+    has(&cli.fails("compose up"), &["route_taken", "--remove-orphans"]);
+    assert!(!cli.ok("apps").contains("crm-web") && router.request("office.example.com", "/", &[]).status == 401);
+    has(&cli.ok("compose up --remove-orphans"), &["becomes less private: the new service web"]);
+}
+
+#[test]
+fn certificate_of_the_route_for_all_hosts_counts_for_the_names_that_it_covers() {
+    let world = &crate::people::world(&["blog", "other"]);
+    let cli = world.cli();
+    let (certificate, key) = crate::routes::certificate("*.example.org", os::clock::wall());
+    cli.write("both.pem", certificate + &key);
+    cli.ok("route add '*' -c both.pem --app other");
+    cli.ok("route add www.example.com --app blog");
+    has(&cli.ok("route visitors login=on --app blog"), &["and www.example.com has no certificate"]);
 }

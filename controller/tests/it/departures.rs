@@ -36,10 +36,13 @@ fn removal_stops_running_work_and_lists_each_thing_with_a_command_that_ends_it()
     let service = kim.json("token create ci --role app-admin --service");
     world.cli_with(service["token"]["secret"].as_str().unwrap()).ok("sink add syslog://127.0.0.1:9 --app blog");
     kim.ok("sink add syslog://127.0.0.1:9 --app wiki");
+    kim.ok("route visitors password=on --app blog");
     kim.ok("run -d --app blog --env BEHAVE=linger -- sleep 600");
     kim.ok("env set BEHAVE=never --app blog --no-wait");
     let root = world.cli();
+    root.ok("user grant ann --role app-admin --for wiki");
     root.ok("delete wiki --yes");
+    root.ok("user revoke ann --for wiki");
 
     let removed = root.ok("user remove kim --yes");
     has(&removed, &commands);
@@ -57,7 +60,7 @@ fn removal_stops_running_work_and_lists_each_thing_with_a_command_that_ends_it()
             .into_iter()
             .filter(|one| one.kind != "database_login")
     };
-    assert_eq!(left().count(), 5);
+    assert_eq!(left().count(), 6);
     for one in left() {
         root.sh(&one.command).ok();
     }
@@ -134,6 +137,15 @@ fn people_sign_in_where_their_passkeys_work_after_the_domain_changes() {
     {
         has(link, &[ORIGIN]);
     }
+    let restored = World::new();
+    restored.cli().ok("domain set new.example");
+    crate::sessions::install(&restored);
+    let mut objects =
+        world.client.lines(&endpoints::BACKUP_OBJECTS, &[], &[("format", "3")], &()).unwrap().map(Result::unwrap);
+    let host = objects.find(|object| matches!(object, endpoints::BackupObject::SignInHost(_))).unwrap();
+    send(&restored.client, "POST /restores/one/objects?partial=1", &json!(host)).unwrap();
+    has(&send(&restored.client, "POST /users", &json!({ "name": "lee" })).unwrap(), &[ORIGIN]);
+
     let doubts = || send(&world.client, "GET /access-review", &Value::Null).unwrap();
     assert!(!doubts().contains("vic"));
     has(&root.ok("route remove dashboard.example.org --app slipway-dashboard"), &["lock out vic"]);

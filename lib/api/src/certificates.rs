@@ -45,7 +45,7 @@ pub struct CertificateRecord {
     pub is_shared: bool,
 }
 
-/// The certificate of a domain: its own, or else the cluster's wildcard that covers it.
+/// The certificate of a domain: its own, or else the cluster's wildcard or that of the route `*`, if it covers it.
 ///
 /// # Errors
 /// If the store cannot be read.
@@ -54,9 +54,13 @@ pub fn covering(
     domain: &str,
 ) -> Result<Option<CertificateRecord>, store_client::StoreError> {
     let get = |domain: &str| CERTIFICATES.get(store, &[domain]).map(|row| row.map(|row| row.value));
-    match (get(domain)?, domain.split_once('.')) {
-        (None, Some((_, above))) => Ok(get(&format!("*.{above}"))?.filter(|record| record.is_shared)),
-        (own, _) => Ok(own),
+    if let Some(own) = get(domain)? {
+        return Ok(Some(own));
+    }
+    let above = domain.split_once('.').map(|(_, above)| get(&format!("*.{above}"))).transpose()?.flatten();
+    match above.filter(|record| record.is_shared) {
+        None => Ok(get(types::route::ANY_HOST)?.filter(|record| record.covers(domain, os::clock::wall()))),
+        shared => Ok(shared),
     }
 }
 

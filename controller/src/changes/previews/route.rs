@@ -192,18 +192,23 @@ pub(crate) fn check_name(controller: &Controller, call: &Call, app: &App, route:
     Err(error.hint(format!("its preview can have paths of {host}, and names below that")))
 }
 
-/// The guards that a preview's routes have besides its app's: those of these settings, or else those of the parent's routes, or else
-/// those of a private app whose data it may serve.
+/// The guards that a preview's routes have besides its app's: those of these settings, or else those of the parent's routes, and
+/// the further ones of a private app whose data it may serve.
 pub(crate) fn access(controller: &Controller, parent: &App, settings: &PreviewSettings) -> Result<Audience, ApiError> {
     let own =
         Audience { login: settings.login, password_sha256: settings.password_sha256.clone(), ..Audience::default() };
-    let guards = with_routes(controller, parent, own)?;
-    if guards.is_private() || parent.visitors.is_private() {
-        return Ok(guards);
-    }
+    let mut guards = with_routes(controller, parent, own)?;
     for app in originals(controller, parent, settings)? {
-        if crate::records::audience::is_private(&controller.store, &app)? {
-            return with_routes(controller, &app, app.visitors.clone());
+        if !crate::records::audience::is_private(&controller.store, &app)? {
+            continue;
+        }
+        let theirs = with_routes(controller, &app, app.visitors.clone())?;
+        guards.login |= theirs.login;
+        if parent.visitors.password_sha256.is_none() && !settings.login {
+            guards.password_sha256 = guards.password_sha256.or(theirs.password_sha256);
+        }
+        if parent.visitors.allow.is_empty() && guards.allow.is_empty() {
+            guards.allow = theirs.allow;
         }
     }
     Ok(guards)

@@ -112,6 +112,14 @@ fn held_scope(store: &StoreClient, user: &UserRecord, text: Option<&str>) -> Res
             return Ok(binding.scope.clone());
         }
     }
+    for binding in &user.roles {
+        if let Scope::App(id) = &binding.scope
+            && crate::records::trash::of_object(store, id.as_str())?
+                .is_some_and(|row| Some(row.value.name.as_str()) == text)
+        {
+            return Ok(binding.scope.clone());
+        }
+    }
     let text = format!("user {} was given no role for {}", user.name, text.unwrap_or("all apps"));
     Err(ApiError::new(Code::NotFound, text).hint(
         "name its app with --for; `slipway user` lists the roles, and one from an OpenID rule ends with that rule",

@@ -171,7 +171,10 @@ struct Walk<'a> {
 impl Walk<'_> {
     fn add(&mut self, object: &BackupObject) -> Result<(), ApiError> {
         // A released client takes an object of an unknown kind for damage.
-        let is_new = matches!(object, BackupObject::TrustedProxies(_) | BackupObject::Traces { .. });
+        let is_new = matches!(
+            object,
+            BackupObject::TrustedProxies(_) | BackupObject::SignInHost(_) | BackupObject::Traces { .. }
+        );
         if is_new && self.call.number("format")? < Some(types::host::VISITORS_FORMAT.into()) {
             return Ok(());
         }
@@ -235,6 +238,9 @@ impl Walk<'_> {
             .into_iter()
             .try_for_each(|user| self.add(&BackupObject::User(Box::new(user))))?;
         self.traces()?;
+        if let Some(host) = crate::records::users::sign_in::lasting_host(self.controller, &self.controller.domain()?)? {
+            self.add(&BackupObject::SignInHost(host))?;
+        }
         oldest_first(self.store, &SSH_KEYS)?.into_iter().try_for_each(|key| self.add(&BackupObject::Key(key)))?;
         oldest_first(self.store, &TOKENS)?.into_iter().try_for_each(|token| self.add(&BackupObject::Token(token)))?;
         if let Some(row) = api::dashboard::OIDC.get(self.store, &[LATEST])? {

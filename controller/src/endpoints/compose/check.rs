@@ -66,6 +66,7 @@ fn plan_for(
     )?;
     check_previews(project)?;
     let plan = compose::plan(name, project, cluster)?;
+    check_orphans(cluster, &plan)?;
     if let Some(service) =
         plan.services.iter().find(|service| !service.steps.iter().all(|(_, step)| step.role() == Role::AppDeploy))
     {
@@ -84,6 +85,23 @@ fn plan_for(
         }
     }
     Ok(plan)
+}
+
+/// Refuse a route that a service keeps which is not in the files, and stays.
+fn check_orphans(cluster: &Cluster, plan: &Plan) -> Result<(), ApiError> {
+    let orphans = plan.services.iter().filter(|one| one.change.action == types::compose::ComposeAction::Orphan);
+    for member in orphans.filter_map(|one| cluster.members.get(&one.change.service)) {
+        for (_, step) in plan.services.iter().flat_map(|service| &service.steps) {
+            if let Step::Set(item @ Item::Route(route)) = step
+                && (!route.domain.is_empty() || route.port != 0)
+                && member.items.iter().any(|held| held.key() == item.key())
+            {
+                let text = format!("app {}, which is not in the files, still has the {}", member.app.name, item.key());
+                return Err(Fault::RouteTaken.error(text).hint("--remove-orphans removes it first"));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn check_previews(project: &ComposeProject) -> Result<(), ApiError> {

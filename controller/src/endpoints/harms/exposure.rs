@@ -154,7 +154,36 @@ impl Request<'_> {
     pub(super) fn preview_settings(self, change: &PreviewSettingsChange) -> Findings {
         let app = self.app()?;
         let new = previews::draft(self.controller, self.call, &app, change, "")?;
-        Finding::exposures(&self.controller.store, &app, of_previews(self.controller, &app, &new)?)
+        let mut found = Finding::exposures(&self.controller.store, &app, of_previews(self.controller, &app, &new)?)?;
+        if let (Some(source), Some(_)) = (&new.source, &change.source) {
+            found.extend(self.new_fork((app.name.as_str(), Some(&app)), source.as_str())?);
+        }
+        Ok(found)
+    }
+
+    /// The previews of another app get its guards, but their login admits the people of that app.
+    pub(super) fn new_fork(self, (name, parent): (&str, Option<&App>), source: &str) -> Findings {
+        let store = &self.controller.store;
+        let source = self.controller.app(source)?.value;
+        let earlier = parent.and_then(|parent| parent.previews.as_ref()?.source.as_ref());
+        if source.name.as_str() == name || earlier == Some(&source.id) {
+            return Ok(Vec::new());
+        }
+        let originals = match types::compose::home_of(&source) {
+            Some(project) => crate::records::apps::of_project(store, project)?,
+            None => vec![source],
+        };
+        let mut found = Vec::new();
+        for app in &originals {
+            if audience::is_private(store, app)? {
+                found.extend(Finding::exposures(
+                    store,
+                    app,
+                    vec![format!("the previews of {name}, which has its own users, get a copy of its data")],
+                )?);
+            }
+        }
+        Ok(found)
     }
 
     /// The handler reads the body in the same way, and reports one that cannot be read.

@@ -5,7 +5,8 @@ use controller_core::exposure::Guards;
 use controller_core::validate;
 use rpc_server::serve::Call;
 use types::app::App;
-use types::compose::{ComposeProject, RouteSettings};
+use types::audience::{Admission, AudienceSettings};
+use types::compose::{ComposeAction, ComposeProject, RouteSettings};
 use types::harm::HarmKind::{Controls, Destroys};
 use types::route::{Route, RouteKind};
 use types::{ApiError, Code, ResourceId};
@@ -57,19 +58,28 @@ fn of_step(controller: &Controller, member: &Member, step: &Step) -> Result<Opti
     Ok(Some(Finding::of_app(Destroys, app, action)))
 }
 
-fn of_links(controller: &Controller, call: &Call, service: &ServicePlan) -> Findings {
-    let targets = service.steps.iter().filter_map(|(_, step)| match step {
-        Step::Set(Item::Link(target)) => Some(target.clone()),
-        _ => None,
-    });
-    super::Request { controller, call }.new_links(service.change.app.as_str(), &Vec::from_iter(targets))
+/// The private apps that a service links to, or whose data its previews fork.
+fn of_other_apps(controller: &Controller, call: &Call, cluster: &Cluster, service: &ServicePlan) -> Findings {
+    let (request, name) = (super::Request { controller, call }, service.change.app.as_str());
+    let old = cluster.members.get(&service.change.service).map(|member| &member.app);
+    let mut found = Vec::new();
+    for (_, step) in &service.steps {
+        match step {
+            Step::Set(Item::Link(target)) => found.extend(request.new_links(name, std::slice::from_ref(target))?),
+            Step::Set(Item::Previews(previews)) if let Some(source) = &previews.source => {
+                found.extend(request.new_fork((name, old), source.as_str())?);
+            }
+            _ => {}
+        }
+    }
+    Ok(found)
 }
 
 /// The harms of a plan, once [`describe`] has found its exposures.
 pub(crate) fn of_plan(controller: &Controller, call: &Call, cluster: &Cluster, plan: &Plan) -> Findings {
     let mut found = Vec::new();
     for service in &plan.services {
-        found.extend(of_links(controller, call, service)?);
+        found.extend(of_other_apps(controller, call, cluster, service)?);
         let Some(member) = cluster.members.get(&service.change.service) else { continue };
         for (_, step) in &service.steps {
             found.extend(of_step(controller, member, step)?);
@@ -115,6 +125,7 @@ pub(crate) fn describe(
     if cluster.preview().is_some() {
         return Ok(());
     }
+    let mut public = Vec::new();
     for service in &mut plan.services {
         let name = &service.change.service;
         let (app, before) = match cluster.members.get(name) {
@@ -130,14 +141,47 @@ pub(crate) fn describe(
         }
         let mut exposes = apply(controller, call, &app, service, &mut after)?;
         exposes.extend(before.iter().flat_map(|before| before.openings(&after)));
+        if before.is_none() && after.routes.iter().any(|route| !Admission::of(route, &after.visitors).is_private()) {
+            public.push(service.change.service.clone());
+        }
         let warnings = after.ways_around(app.name.as_str()).into_iter().chain(after.closed(app.name.as_str()));
         // Every released client prints the notes.
         service.change.notes.extend(exposes.iter().map(|opening| format!("warning: becomes less private: {opening}")));
         service.change.notes.extend(warnings.map(|warning| format!("warning: {warning}")));
-        for link in of_links(controller, call, service)? {
+        for link in of_other_apps(controller, call, cluster, service)? {
             service.change.notes.push(format!("warning: this will {}", link.harm.action));
         }
         service.change.exposes = exposes;
+    }
+    public.iter().try_for_each(|new| check_successor(controller, (project, cluster), plan, new))
+}
+
+/// A new public service may be a private one under another name, whose guards the file has never named.
+fn check_successor(
+    controller: &Controller,
+    (project, cluster): (&ComposeProject, &Cluster),
+    plan: &mut Plan,
+    new: &str,
+) -> Result<(), ApiError> {
+    let is_stated = project.services.get(new).is_some_and(|own| own.settings.visitors != AudienceSettings::default());
+    for change in plan.services.iter_mut().map(|service| &mut service.change) {
+        let is_leaving = matches!(change.action, ComposeAction::Remove | ComposeAction::Stop | ComposeAction::Orphan);
+        let Some(Member { app, .. }) = cluster.members.get(&change.service).filter(|_| is_leaving) else { continue };
+        if app.visitors.is_private() && !is_stated {
+            let text = format!(
+                "the new service {new} would admit everybody, while the private service {} ({}) leaves the files",
+                change.service, app.visitors
+            );
+            let hint = format!(
+                "give {new} `x-slipway: {{visitors: {{login: true}}}}` or another guard; `login: false` says that it is public"
+            );
+            return Err(types::Fault::Validation.error(text).hint(hint));
+        }
+        if audience::is_private(&controller.store, app)? {
+            let opening = format!("the new service {new}, which may take its place, admits everybody");
+            change.notes.push(format!("warning: becomes less private: {opening}"));
+            change.exposes.push(opening);
+        }
     }
     Ok(())
 }

@@ -54,8 +54,11 @@ pub(super) fn show_all(store: &StoreClient, routes: Vec<Route>) -> Result<Vec<Ro
     }
     let is_few = routes.len() <= FEW_ROUTES;
     let has = |domain: &str| certified.contains(&CERTIFICATES.key(&[domain]));
-    let may_be_covered =
-        |domain: &str| has(domain) || domain.split_once('.').is_some_and(|(_, above)| has(&format!("*.{above}")));
+    let may_be_covered = |domain: &str| {
+        has(domain)
+            || has(types::route::ANY_HOST)
+            || domain.split_once('.').is_some_and(|(_, above)| has(&format!("*.{above}")))
+    };
     let shown = |route: Route| match is_few || may_be_covered(&route.domain) {
         true => show(store, route),
         false => Ok(with(None, route)),

@@ -107,6 +107,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         | BackupObject::LogRetention(_)
         | BackupObject::RouteTimeouts(_)
         | BackupObject::TrustedProxies(_)
+        | BackupObject::SignInHost(_)
         | BackupObject::Traces { .. }
         | BackupObject::NameServers { .. }
         | BackupObject::Oidc(_)

@@ -86,6 +86,12 @@ pub(crate) fn run(
         }
         announce_returns(task, &objects)?;
     } else if resource.is_none() {
+        if at_ms.is_some() {
+            task.warn(&format!(
+                "{} admits the visitors of that time ({}), so it is less private if a guard was added later",
+                app.name, app.visitors
+            ))?;
+        }
         for access in access::additional(task, &app, &objects)? {
             task.warn(&format!("restored as it was then, even if it was withdrawn later: {access}"))?;
         }

@@ -142,6 +142,8 @@ pub enum BackupObject {
     LogRetention(crate::logs::LogRetention),
     /// The routers' timeouts of client connections.
     RouteTimeouts(types::route::ClientTimeouts),
+    /// The dashboard's host name at which people's passkeys and their provider's redirect work.
+    SignInHost(String),
     /// The proxies that the routers trust.
     TrustedProxies(types::route::TrustedProxies),
     /// Objects that a user or a token has set up, and secrets that they have read.

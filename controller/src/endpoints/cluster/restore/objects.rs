@@ -75,6 +75,7 @@ pub(crate) fn restore(controller: &Controller, call: &Call, object: &BackupObjec
         BackupObject::NameServers { domains } => entry::restore(controller, call, domains),
         BackupObject::RouteTimeouts(timeouts) => route_timeouts::restore(controller, call, *timeouts),
         BackupObject::TrustedProxies(proxies) => endpoints::cluster::proxies::restore(controller, call, proxies),
+        BackupObject::SignInHost(host) => target.sign_in_host(host),
         BackupObject::Traces { holder, traces } => target.traces(holder, traces),
         BackupObject::Connection(record, state) => target.connection(record, state),
         BackupObject::User(user) => restore_user(controller, call, user),
@@ -241,6 +242,19 @@ impl Target<'_> {
         let allow = validate::restorable_exceptions(&access.allow);
         let access = validate::app_network(&AppNetwork { allow, ..access.clone() }, &[])?;
         self.if_absent(&APP_NETWORKS, &[app.as_str()], || whole(network::put_of_app(&self.owner(app)?, &access)))
+    }
+
+    fn sign_in_host(&self, host: &str) -> Result<Restored, ApiError> {
+        let host = validate::domain(host)?;
+        self.if_absent(&SETTINGS, &[api::objects::SIGN_IN_SETTING], || {
+            match records::dashboard::choose(&self.controller.store, &host)? {
+                Some(change) => whole(change),
+                None => left_out(
+                    &format!("the page at {host}, where people signed in,"),
+                    "there is no dashboard, or another app has that name",
+                ),
+            }
+        })
     }
 
     /// An app that is older than the dashboard keeps its address.
