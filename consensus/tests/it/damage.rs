@@ -68,6 +68,10 @@ fn copy(from: &Path) -> TempDir {
     let to = TempDir::new("wal");
     for entry in fs::read_dir(from).unwrap() {
         let path = entry.unwrap().path();
+        // A thread may still fill the spare segment, and renames it when it is done.
+        if path.extension().is_some_and(|extension| extension == "new") {
+            continue;
+        }
         fs::copy(&path, to.path().join(path.file_name().unwrap())).unwrap();
     }
     to
