@@ -23,5 +23,6 @@ pub(crate) mod stack;
 pub(crate) mod standbys;
 pub(crate) mod stray_data;
 pub(crate) mod system;
+pub(crate) mod traces;
 pub(crate) mod trash;
 pub(crate) mod volume_moves;

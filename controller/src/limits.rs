@@ -327,9 +327,6 @@ pub(crate) const OWNED_CREDENTIALS_MAX: usize = 100;
 /// Users, including removed ones. The list of users reads all of them.
 pub(crate) const USERS_MAX: usize = 5_000;
 
-/// The length of a user's name, in characters.
-pub(crate) const USER_NAME_CHARS_MAX: usize = 100;
-
 /// The roles that admins have given to one user. Each project among them costs a lookup with every request.
 pub(crate) const USER_ROLES_MAX: usize = 100;
 

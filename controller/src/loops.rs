@@ -7,6 +7,7 @@ mod blocked;
 mod datastores;
 pub(crate) mod deployer;
 mod drains;
+mod failures;
 pub(crate) mod garbage;
 pub(crate) mod leader;
 mod logins;

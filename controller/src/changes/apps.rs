@@ -131,6 +131,7 @@ pub(crate) fn remove_rest(controller: &Controller, app: &App) -> Result<(), ApiE
     let volumes = Vec::from_iter(cell::volumes_of(store, &app.id)?.into_iter().map(|(name, _)| name));
     while controller.writer.commit(By::Platform, || discard_volumes(store, &volumes))?.0 {}
     let artifacts = remove_history(store, app)?;
+    super::traces::remove_of_app(store, &app.id)?;
     while controller.writer.commit(By::Platform, || some_services(store, app))?.0 {}
     let id = app.id.as_str();
     View::settle(store)?;

@@ -1,23 +1,16 @@
 //! Writes tokens and SSH keys, and removes them: on request, to make room, and some days after they have expired.
 
-use std::collections::BTreeSet;
-
 use api::objects::{SSH_KEYS, TOKEN_NAMES, TOKENS, TokenRecord, USED};
 use api::users::TRACES;
 use os::clock::WallTime;
-use stdx::IntoTree as _;
-use store_client::StoreClient;
 use types::access::{Grant, Ownership};
 use types::app::SshKey;
 use types::{ApiError, AppId};
 
-use crate::changes::garbage;
 use crate::limits::EXPIRED_KEPT;
 use crate::records::change::{By, Change, json};
 use crate::records::credentials::{is_expired_key, is_expired_token};
-use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
-use crate::records::trash;
 
 /// The key of a token's name. Users choose the names of their own tokens independently of one another.
 pub(crate) fn name_key(ownership: &Ownership, name: &str) -> String {
@@ -90,24 +83,4 @@ pub(crate) fn remove_expired(controller: &Controller, now: WallTime) -> Result<(
         })?;
     }
     Ok(())
-}
-
-/// Remove the traces of one-off jobs that have ended, and those in apps that were purged. They are in no index by app, so this reads all of them.
-pub(crate) fn remove_stale_traces(store: &StoreClient) -> Result<(), ApiError> {
-    let mut ended = Vec::new();
-    for (job, id) in TRACES.select(store, |row| (row.value.kind == "job").then_some((row.value.object, row.id)))? {
-        if api::cell::ONEOFFS.get(store, &[&job])?.is_none() {
-            ended.push(format!("{}{id}", TRACES.prefix()));
-        }
-    }
-    garbage::delete_keys(store, &ended)?;
-    let by_app = TRACES.select(store, |row| Some((row.value.app?, row.id)))?;
-    let mut stale = BTreeSet::new();
-    for app in by_app.iter().map(|(app, _)| app).into_set() {
-        if find_app_by_id(store, app)?.is_none() && trash::of_object(store, app.as_str())?.is_none() {
-            stale.insert(app);
-        }
-    }
-    let keys = by_app.iter().filter(|(app, _)| stale.contains(app)).map(|(_, id)| format!("{}{id}", TRACES.prefix()));
-    garbage::delete_keys(store, &Vec::from_iter(keys))
 }

@@ -11,6 +11,7 @@ use stdx::{Instant, IntoTree as _};
 use store_client::StoreClient;
 use types::{ApiError, AppId, ServiceName, VolumeName};
 
+use super::failures::Failures;
 use crate::changes::standbys;
 use crate::records::state::Controller;
 
@@ -22,11 +23,11 @@ const IDLE_INTERVAL: Duration = Duration::from_mins(5);
 pub(crate) fn run(controller: &Controller) {
     let Ok(changed) = controller.store.changed(&[TROUBLE.prefix()], &controller.shutdown) else { return };
     let mut since = BTreeMap::new();
+    let mut failures = Failures::new("report blocked jobs to the routers");
     while !controller.shutdown.asked() {
-        let is_idle = round(controller, &mut since).unwrap_or_else(|error| {
-            log::warn!(error:% = error; "blocked services not updated; retrying");
-            false
-        });
+        let outcome = round(controller, &mut since);
+        failures.record(&controller.store, &outcome);
+        let is_idle = outcome.unwrap_or(false);
         let _ = changed.wait(if is_idle { IDLE_INTERVAL } else { BUSY_INTERVAL });
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn periodic() -> Periodic {
     Periodic {
         first: LOOK,
         interval: LOOK,
-        failure: "failed to reconcile datastore member slots; retrying",
+        work: "replace the members of datastores",
         pass: Box::new(move |controller, _| look(controller, &mut away)),
     }
 }

@@ -48,7 +48,7 @@ pub(super) fn periodic() -> Periodic {
     Periodic {
         first: CHECK_INTERVAL,
         interval: CHECK_INTERVAL,
-        failure: "volumes of draining and removed hosts not checked; retrying",
+        work: "move volumes from draining hosts",
         pass: Box::new(pass),
     }
 }

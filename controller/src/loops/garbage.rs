@@ -21,7 +21,7 @@ use types::{ApiError, AppId};
 
 use super::periodic::{Periodic, Trigger};
 use crate::changes::garbage::{self, blob_store};
-use crate::changes::{apps, credentials, images, stack};
+use crate::changes::{apps, credentials, images, stack, traces};
 use crate::limits::{AUDIT_AGE, AUDIT_MAX, EVENTS_SLACK, REPAIR_EVERY};
 use crate::records::change;
 use crate::records::cluster::{restore, retention};
@@ -47,19 +47,20 @@ struct Trimmed {
 pub(super) fn periodic(every: Duration) -> Periodic {
     let mut sweep_at = os::clock::now().after(every);
     let mut trimmed = None;
+    let mut swept = Ok(());
     let pass = move |controller: &Controller, trigger| {
-        let mut outcome = often(controller);
+        let outcome = often(controller);
         let now = os::clock::now();
-        if trigger == Trigger::Request || now >= sweep_at {
+        if trigger == Trigger::Request || now >= sweep_at || swept.is_err() {
             sweep_at = now.after(every);
-            outcome = outcome.and(sweep(controller, &mut trimmed));
+            swept = sweep(controller, &mut trimmed);
         }
-        outcome
+        outcome.and(swept.clone())
     };
     Periodic {
         first: every / TRIMS_PER_SWEEP,
         interval: every / TRIMS_PER_SWEEP,
-        failure: "garbage collection failed; retrying later",
+        work: "collect garbage",
         pass: Box::new(pass),
     }
 }
@@ -151,8 +152,9 @@ fn sweep(controller: &Controller, trimmed: &mut Option<Trimmed>) -> Result<(), A
     credentials::remove_expired(controller, os::clock::wall())?;
     crate::records::harms::expire(&controller.store)?;
     if trimmed.is_none_or(|last| os::clock::now() >= last.all_at) {
-        credentials::remove_stale_traces(&controller.store)?;
+        traces::repair(&controller.store)?;
     }
+    traces::remove_of_ended_jobs(&controller.store)?;
     trim_histories(controller, trimmed)?;
     garbage::artifacts::mark_all(controller)?;
     blob_store::remove_slugs(controller)?;

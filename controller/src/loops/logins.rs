@@ -6,6 +6,7 @@ use api::dashboard::{LOGINS, OIDC, SESSIONS};
 use api::objects::TOKENS;
 use api::users::USERS;
 
+use super::failures::Failures;
 use crate::changes;
 use crate::records::logins;
 use crate::records::state::Controller;
@@ -22,12 +23,13 @@ pub(crate) fn run(controller: &Controller) {
     let apps = LOGINS.key(&[logins::APPS, ""]);
     let prefixes = [apps.as_str(), TOKENS.prefix(), SESSIONS.prefix(), USERS.prefix(), OIDC.prefix()];
     let Ok(changed) = controller.store.changed(&prefixes, &controller.shutdown) else { return };
+    let mut failures = Failures::new("update the logins of private apps");
     while !controller.shutdown.asked() {
         let outcome = changes::logins::update(controller);
         controller.shutdown.wait_for(GAP);
-        match outcome {
-            Ok(()) => drop(changed.wait(INTERVAL)),
-            Err(error) => log::warn!(error:% = error; "logins not updated; retrying"),
+        failures.record(&controller.store, &outcome);
+        if outcome.is_ok() {
+            let _ = changed.wait(INTERVAL);
         }
     }
 }

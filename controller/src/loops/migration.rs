@@ -46,12 +46,7 @@ pub(super) fn periodic() -> Periodic {
         }
         authors::trace(controller)
     };
-    Periodic {
-        first: Duration::ZERO,
-        interval: CHECK_EVERY,
-        failure: "migration failed; retrying later",
-        pass: Box::new(pass),
-    }
+    Periodic { first: Duration::ZERO, interval: CHECK_EVERY, work: "convert stored rows", pass: Box::new(pass) }
 }
 
 /// Record that this controller reads today's format.

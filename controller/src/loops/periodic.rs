@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use types::ApiError;
 
+use super::failures::Failures;
 use crate::records::state::Controller;
 
 /// A periodic loop of the leader.
@@ -43,21 +44,23 @@ pub(super) struct Periodic {
     /// The delay before the first pass of a term.
     pub(super) first: Duration,
     pub(super) interval: Duration,
-    /// The log message of a failed pass.
-    pub(super) failure: &'static str,
+    /// The work in words, which follow "cannot" when a pass fails.
+    pub(super) work: &'static str,
     pub(super) pass: Pass,
 }
 
 /// A loop in one term. The lock keeps its passes from overlapping.
 struct Running {
     controller: Arc<Controller>,
-    pass: Mutex<Pass>,
+    pass: Mutex<(Pass, Failures)>,
 }
 
 impl Running {
     fn pass(&self, trigger: Trigger) -> Result<(), ApiError> {
-        let mut pass = self.pass.lock().unwrap_or_else(PoisonError::into_inner);
-        pass(&self.controller, trigger)
+        let (pass, failures) = &mut *self.pass.lock().unwrap_or_else(PoisonError::into_inner);
+        let outcome = pass(&self.controller, trigger);
+        failures.record(&self.controller.store, &outcome);
+        outcome
     }
 }
 
@@ -79,15 +82,14 @@ impl Loops {
 
     /// Start a loop on a thread of its own, until the term ends.
     pub(super) fn start(&self, controller: &Arc<Controller>, which: Loop, periodic: Periodic) -> std::io::Result<()> {
-        let Periodic { first, interval, failure, pass } = periodic;
-        let running = Arc::new(Running { controller: Arc::clone(controller), pass: Mutex::new(pass) });
+        let Periodic { first, interval, work, pass } = periodic;
+        let running =
+            Arc::new(Running { controller: Arc::clone(controller), pass: Mutex::new((pass, Failures::new(work))) });
         self.running.lock().unwrap_or_else(PoisonError::into_inner).insert(which, Arc::downgrade(&running));
         os::thread::spawn(&format!("{which:?}").to_lowercase(), move || {
             let mut delay = first;
             while !running.controller.shutdown.wait_for(delay) {
-                if let Err(error) = running.pass(Trigger::Timer) {
-                    log::warn!(error:% = error; "{failure}");
-                }
+                let _ = running.pass(Trigger::Timer);
                 delay = interval;
             }
         })?;

@@ -12,6 +12,7 @@ use types::app::App;
 use types::preview::Preview;
 use types::{ApiError, AppId};
 
+use super::failures::Failures;
 use crate::changes::previews;
 use crate::limits::INBOX_MAX;
 use crate::records::change::By;
@@ -37,6 +38,7 @@ pub(crate) fn run(controller: &Arc<Controller>) -> std::io::Result<()> {
 
 fn supervise(controller: &Controller, inbox: &Receiver<TableEvent<App>>) {
     let mut apps: BTreeMap<String, Row<App>> = BTreeMap::new();
+    let mut failures = Failures::new("update or end previews");
     while !controller.shutdown.asked() {
         let has_previews = apps.values().any(|row| row.value.preview.is_some());
         match inbox.recv_timeout(if has_previews { CHECK_INTERVAL } else { IDLE_INTERVAL }) {
@@ -44,9 +46,7 @@ fn supervise(controller: &Controller, inbox: &Receiver<TableEvent<App>>) {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        if let Err(error) = check(controller, &apps) {
-            log::warn!(error:% = error; "previews not checked; retrying");
-        }
+        failures.record(&controller.store, &check(controller, &apps));
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) fn periodic() -> Periodic {
     Periodic {
         first: COLLECT_EVERY,
         interval: COLLECT_EVERY,
-        failure: "failed to list resources of deleted apps; retrying later",
+        work: "remove the resources of deleted apps",
         pass: Box::new(|controller, _| collect(controller)),
     }
 }

@@ -13,6 +13,7 @@ use store_client::table::Row;
 use types::host::HostState;
 use types::{ApiError, HostId};
 
+use super::failures::Failures;
 use crate::changes::{standbys, volume_moves};
 use crate::records::change::{By, Change};
 use crate::records::cluster::hosts;
@@ -44,18 +45,21 @@ impl Since {
 /// Run `round` on all standbys at an interval, until the term ends.
 fn repeat(
     controller: &Controller,
+    work: &'static str,
     interval: Duration,
     mut round: impl FnMut(&[Row<Standby>], &mut Since) -> Result<(), ApiError>,
 ) {
     let mut since = Since::default();
     let mut wait = Duration::ZERO;
+    let mut failures = Failures::new(work);
     while !controller.shutdown.wait_for(wait) {
         let rows = STANDBYS.select(&controller.store, Some).map_err(ApiError::from);
         let is_idle = rows.as_ref().is_ok_and(Vec::is_empty);
         wait = if is_idle { TEND_EVERY } else { interval };
-        match rows.and_then(|rows| if is_idle { Ok(()) } else { round(&rows, &mut since) }) {
-            Ok(()) => since.before = std::mem::take(&mut since.now),
-            Err(error) => log::warn!(error:% = error; "standbys not checked; retrying"),
+        let outcome = rows.and_then(|rows| if is_idle { Ok(()) } else { round(&rows, &mut since) });
+        failures.record(&controller.store, &outcome);
+        if outcome.is_ok() {
+            since.before = std::mem::take(&mut since.now);
         }
     }
 }
@@ -93,7 +97,7 @@ fn is_moving(store: &StoreClient, standby: &Standby) -> Result<bool, ApiError> {
 /// Promote the standbys whose source has failed, within the loss that was accepted.
 pub(crate) fn promote(controller: &Controller) {
     let store = &controller.store;
-    repeat(controller, PROMOTE_EVERY, |rows, since| {
+    repeat(controller, "promote standby volumes", PROMOTE_EVERY, |rows, since| {
         let present = present_hosts(store)?;
         let mut outcome = Ok(());
         for row in rows.iter().filter(|row| row.value.max_loss_s.is_some() && !present.contains(&row.value.from)) {
@@ -145,7 +149,7 @@ fn promote_one(controller: &Controller, row: &Row<Standby>, since: &mut Since) -
 pub(crate) fn tend(controller: &Controller) {
     let store = &controller.store;
     let mut first = 0;
-    repeat(controller, TEND_EVERY, |rows, since| {
+    repeat(controller, "maintain standby volumes", TEND_EVERY, |rows, since| {
         let present = present_hosts(store)?;
         let hosts = HOSTS.list(store, &[])?.0;
         first = (first + TENDED_MAX) % rows.len();

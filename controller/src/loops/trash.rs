@@ -20,7 +20,7 @@ pub(super) fn periodic() -> Periodic {
     Periodic {
         first: CHECK_INTERVAL,
         interval: CHECK_INTERVAL,
-        failure: "failed to read the trash; retrying",
+        work: "purge the trash",
         pass: Box::new(|controller, _| check(controller)),
     }
 }
@@ -31,12 +31,13 @@ fn check(controller: &Controller) -> Result<(), ApiError> {
         return Ok(());
     }
     let days = retention::of_cluster(&controller.store)?.trash_days;
+    let mut outcome = Ok(());
     for row in rows.iter().filter(|row| row.value.state == TrashState::Kept) {
         if due(&row.value.state, row.value.deleted_ms, days, os::clock::wall().unix_millis()) == Some(Due::Purge)
             && let Err(error) = purge::entry(controller, By::Platform, row)
         {
-            log::warn!(entry:% = row.value.name, error:% = error; "failed to purge an entry of the trash; retrying");
+            outcome = Err(ApiError { message: format!("{}: {}", row.value.name, error.message), ..error });
         }
     }
-    Ok(())
+    outcome
 }

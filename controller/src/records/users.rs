@@ -13,22 +13,11 @@ use store_client::StoreClient;
 use types::access::Grant;
 use types::{ApiError, Code, UserId};
 
-use crate::limits::{LAPSE_DAYS, USER_NAME_CHARS_MAX, USERS_MAX};
+use crate::limits::{LAPSE_DAYS, USERS_MAX};
 use crate::records::change::author::name_key;
 use crate::records::change::{Change, json, now_text};
 use crate::records::ids::digest;
 use crate::records::logins;
-
-/// Whether a text can name a user. It must be one word of a command, a path and a header, and differ from `current`.
-pub(crate) fn is_name(name: &str) -> bool {
-    let is_plain = name.chars().all(|c| c.is_alphanumeric() || "-_.@+'|:".contains(c));
-    let has_start = name.starts_with(char::is_alphanumeric);
-    is_plain
-        && has_start
-        && name.matches('@').count() <= 1
-        && name.chars().count() <= USER_NAME_CHARS_MAX
-        && name != api::controller::CURRENT
-}
 
 fn identity_key(identity: &Identity) -> String {
     digest(&format!("identity {} {}", identity.issuer, identity.subject))

@@ -159,3 +159,29 @@ fn invitation_to_a_page_on_localhost_has_a_warning() {
     crate::sessions::install(world);
     has(&send(&world.client, "POST /users", &json!({ "name": "kim" })).unwrap(), &["opens only on a host"]);
 }
+
+#[test]
+fn traces_end_with_their_app() {
+    let world = &people::world(&[]);
+    world.blog(1);
+    let cli = world.cli_as(Role::AppAdmin, &[]).app("blog");
+    cli.ok("run -d -- true");
+    cli.ok("route add tcp:3009");
+    let count = || TRACES.select(&world.store, |row| row.value.app).unwrap().len();
+    assert!(count() >= 2);
+    world.cli().ok("delete blog --yes --purge");
+    wait_until("the end of the traces", LIMIT, || (count() == 0).then_some(()));
+    assert_eq!(world.store.scan(api::users::TRACES_BY_APP.prefix()).count(), 0);
+}
+
+#[test]
+fn logins_that_cannot_be_updated_are_reported_until_they_can() {
+    let world = &people::world(&["blog"]);
+    world.cli().ok("route visitors login=on --app blog");
+    let failure = || api::objects::LOOP_FAILURES.get(&world.store, &["update the logins of private apps"]).unwrap();
+    let damaged = api::objects::TOKENS.key(&["damaged"]);
+    world.store.txn(store_client::Txn::new().put(&damaged, "{"), store_client::Repeat::Harmless).unwrap();
+    has(&wait_until("the report", LIMIT, failure).value, &["damaged"]);
+    world.store.delete(&damaged).unwrap();
+    wait_until("its end", LIMIT, || failure().is_none().then_some(()));
+}

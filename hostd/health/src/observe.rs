@@ -9,7 +9,7 @@ use std::path::Path;
 use api::acme;
 use api::cell::{LEADERS, ONEOFFS};
 use api::discovery::OBSERVERS;
-use api::objects::{ACTIVE_DEPLOYMENTS, RESOURCES, SINK_STATES, SINKS};
+use api::objects::{ACTIVE_DEPLOYMENTS, LOOP_FAILURES, RESOURCES, SINK_STATES, SINKS};
 use api::overview::{ANSWER_MAX, ClusterStatus, Part, ask_all};
 use rpc::{CallError, Client};
 use stdx::IntoTree as _;
@@ -115,6 +115,7 @@ fn objects(
         present,
         apps: gaps.allow(OF_APPS, apps(store, tables, &formations, &routes, &deploying))?,
         controller_error: controller.call(&api::controller::PING, &[], &()).err().map(|error| error.to_string()),
+        loop_failures: gaps.allow(&["loop/"], LOOP_FAILURES.select(store, |row| Some((row.id, row.value))))?,
         // A daemon of an earlier version does not let the controller read these rows.
         has_interrupted_upgrade: api::upgrade::is_interrupted(store).unwrap_or(false),
         without_router: gaps.allow(&["router/"], without_router(store, &formations, &hosts))?,

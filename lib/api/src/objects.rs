@@ -121,6 +121,8 @@ pub const DATASTORE_RESTORES: Table<crate::controller::datastores::DatastoreRest
 pub const APP_NETWORKS: Table<types::network::AppNetwork> = Table::new("objects/app-networks/");
 /// Log sinks, by id. Hosts watch this table.
 pub const SINKS: Table<Sink> = Table::new("objects/sinks/").indexed(&[indexes::SINKS_BY_APP]);
+/// The error of each of the controller's loops whose last pass failed, by the loop's work in words.
+pub const LOOP_FAILURES: SmallTable<String> = SmallTable::new("objects/loop-failures/");
 /// Delivery status, by sink and host. A row exists only after a delivery error.
 pub const SINK_STATES: Table<SinkState> = Table::new("objects/sink-states/");
 /// Slugs that no artifact needs any more, by digest, with the time in milliseconds since 1970 when that began.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use store_client::index::Index;
 use store_client::table::{SmallTable, Table};
 use types::access::Role;
 use types::{AppId, UserId};
@@ -18,10 +19,43 @@ pub const USER_KEYS: Table<UserId> = Table::new("objects/user-keys/");
 pub const LOGIN_APPROVALS: SmallTable<LoginApproval> = SmallTable::new("objects/login-approvals/");
 
 /// The objects that callers set up and the secrets that they read, by the id of the user or token, and a digest of the trace.
-pub const TRACES: Table<Trace> = Table::new("objects/traces/");
+pub const TRACES: Table<Trace> = Table::new("objects/traces/").indexed(&[TRACES_BY_APP]);
+
+/// The further key of the traces of one-off jobs in [`TRACES_BY_APP`].
+pub const JOB_TRACES: &str = ":job";
+
+/// Traces by their app. It serves only their removal, and the garbage collection repairs it once a day.
+pub const TRACES_BY_APP: Index<Trace> = Index::new("objects/index/app-traces/", |trace| {
+    let mut keys = Vec::from_iter(trace.app.iter().map(AppId::to_string));
+    if trace.kind == "job" {
+        keys.push(JOB_TRACES.to_owned());
+    }
+    keys
+});
 
 /// The prefix of a scope that names a project.
 pub const PROJECT_SCOPE: &str = "project:";
+
+/// The length of a user's name, in characters.
+const NAME_CHARS_MAX: usize = 100;
+
+/// Check a user's name. It must be one word of a command, a path and a header, and differ from `current`.
+///
+/// # Errors
+/// With the rule for names.
+pub fn check_name(name: &str) -> Result<(), types::ApiError> {
+    if name.chars().all(|c| c.is_alphanumeric() || "-_.@+'|:".contains(c))
+        && name.starts_with(char::is_alphanumeric)
+        && name.matches('@').count() <= 1
+        && name.chars().count() <= NAME_CHARS_MAX
+        && name != "current"
+    {
+        return Ok(());
+    }
+    let rule =
+        format!("must be an e-mail address, or another word of at most {NAME_CHARS_MAX} letters, digits, -, _ and .");
+    Err(types::ApiError::invalid("name", &rule))
+}
 
 /// A stored user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

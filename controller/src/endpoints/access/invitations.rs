@@ -12,7 +12,7 @@ use types::{ApiError, Code};
 
 use super::delegation;
 use super::users::{apps_in, shown, with_grants, with_role};
-use crate::limits::{INVITATION_LASTS_MS, USER_NAME_CHARS_MAX};
+use crate::limits::INVITATION_LASTS_MS;
 use crate::records::change::Change;
 use crate::records::cluster::hosts;
 use crate::records::ids::digest;
@@ -26,12 +26,7 @@ pub(crate) fn draft(
     new: &NewUser,
 ) -> Result<(Option<UserRecord>, UserRecord), ApiError> {
     let store = &controller.store;
-    if !users::is_name(&new.name) {
-        let rule = format!(
-            "must be an e-mail address, or another word of at most {USER_NAME_CHARS_MAX} letters, digits, -, _ and ."
-        );
-        return Err(ApiError::invalid("name", &rule));
-    }
+    api::users::check_name(&new.name)?;
     if new.role.is_none() && !new.apps.is_empty() {
         return Err(ApiError::invalid("role", "is required with apps"));
     }
@@ -109,7 +104,7 @@ pub(super) fn create(controller: &Controller, call: &Call, new: &NewUser) -> Res
             "`slipway acme on`, or upload a certificate for the dashboard"
         };
         warnings.push(format!(
-            "warning: the dashboard has no HTTPS, so this link is for {}, which opens only on a host or through `ssh -L`; for other machines, run {remedy}, and invite them again",
+            "warning: the dashboard has no public name with HTTPS, so this link is for {}, which opens only on a host or through `ssh -L`; for other machines, run {remedy}, and invite them again",
             address.domain
         ));
     }

@@ -215,6 +215,7 @@ fn probes(seen: &Observation, report: &mut Report) {
 fn platform(seen: &Observation, report: &mut Report) {
     let Some(objects) = &seen.objects else {
         report.skip("controller");
+        report.skip("loop/");
         report.skip(SCHEDULER);
         return report.skip("router/");
     };
@@ -231,6 +232,13 @@ fn platform(seen: &Observation, report: &mut Report) {
             of_cluster("controller", Fault::Unavailable, Critical, &format!("the controller does not answer: {error}"));
         let next = "`slipway host ps` lists the controller's job on its host, and `slipway host log ID` prints its log";
         all.push(found.next(next.to_owned()).hold(LONG_HOLD_MS));
+    }
+    for (work, error) in &objects.loop_failures {
+        let id = format!("loop/{}", work.replace(' ', "-"));
+        let found = of_cluster(&id, Fault::Unavailable, Warning, &format!("the controller cannot {work}: {error}"));
+        let next = "it keeps trying; `slipway log --app controller` has each error";
+        let is_explained = objects.controller_error.is_some() || seen.has_absent_host();
+        all.push(found.next(next.to_owned()).only_after(LONG_HOLD_MS).effect_if(is_explained));
     }
     for host in &objects.without_router {
         let subject = unowned("host", host.as_str());

@@ -85,6 +85,8 @@ pub struct Objects {
     pub present: BTreeSet<HostId>,
     /// The reason why the controller does not respond.
     pub controller_error: Option<String>,
+    /// The work of each of the controller's loops that keeps failing, and its error.
+    pub loop_failures: Vec<(String, String)>,
     /// Responding hosts that should have a router, and have none that reports to the store.
     pub without_router: BTreeSet<HostId>,
     /// Whether an upgrade is unfinished, and no command continues it.

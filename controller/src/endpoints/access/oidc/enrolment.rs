@@ -40,7 +40,7 @@ pub(super) fn enrol(
     claims: &Claims,
     identity: &Identity,
 ) -> Result<(Option<UserRecord>, UserRecord), ApiError> {
-    let address = identity.address.as_deref().filter(|address| users::is_name(address));
+    let address = identity.address.as_deref().filter(|address| api::users::check_name(address).is_ok());
     let known = users::with_identity(store, identity)?;
     let is_new_account = known.is_none();
     let old = match (known, address) {
@@ -103,7 +103,7 @@ pub(super) fn enrol(
 
 /// The name of a user without a verified address. Users may choose theirs at the provider, so it never links them to another.
 fn free_name(store: &StoreClient, claims: &Claims, identity: &Identity) -> Result<String, ApiError> {
-    let own = Some(claims.name()).filter(|name| users::is_name(name) && !name.contains('@'));
+    let own = Some(claims.name()).filter(|name| api::users::check_name(name).is_ok() && !name.contains('@'));
     match own {
         Some(name) if users::named(store, name)?.is_none() => Ok(name.to_owned()),
         _ => {

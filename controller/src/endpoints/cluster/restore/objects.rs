@@ -479,7 +479,7 @@ impl Target<'_> {
 /// Take a user of a backup, unless this cluster has one of that name.
 fn restore_user(controller: &Controller, call: &Call, user: &api::users::UserRecord) -> Result<Restored, ApiError> {
     let store = &controller.store;
-    if !records::users::is_name(&user.name) {
+    if api::users::check_name(&user.name).is_err() {
         return Err(ApiError::invalid("name", "cannot name a user"));
     }
     let (warning, _) = controller.writer.commit(call, || {

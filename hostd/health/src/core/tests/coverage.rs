@@ -75,8 +75,9 @@ fn routine_exits_and_overlaps_are_no_conditions() {
 
 #[test]
 fn states_of_a_slow_cluster_are_not_shown_before_they_have_lasted() {
-    let cases: [(Fault, Inject); 3] = [
+    let cases: [(Fault, Inject); 4] = [
         (Fault::Unavailable, |seen| objects(seen).lacks_scheduler = true),
+        (Fault::Unavailable, |seen| objects(seen).loop_failures = vec![("purge the trash".into(), "refused".into())]),
         (Fault::RouterBehind, |seen| objects(seen).router_behind = [id("one")].into()),
         (Fault::JobsMissing, |seen| seen.jobs_up = Some(BTreeMap::new())),
     ];
