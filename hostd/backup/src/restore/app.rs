@@ -18,8 +18,8 @@ use self::choice::{APP, Choice};
 use super::SNAPSHOT;
 use super::data::{self, Plan};
 use super::objects::Target;
-use crate::context::{Result, now_ms, time};
-use crate::core::{credentials, selection, shared_volumes};
+use crate::context::{Result, now_ms, past, time};
+use crate::core::{credentials, guards, selection, shared_volumes};
 use crate::format;
 use crate::task::Task;
 
@@ -86,10 +86,16 @@ pub(crate) fn run(
         }
         announce_returns(task, &objects)?;
     } else if resource.is_none() {
-        if at_ms.is_some() {
-            task.warn(&format!(
-                "{} admits the visitors of that time ({}), so it is less private if a guard was added later",
-                app.name, app.visitors
+        let last = catalog.find_app(app.name.as_str(), &past(&settings), None).unwrap_or(snapshot);
+        if last.id != snapshot.id {
+            for change in guards::keep(&mut objects, &format::objects(&repository, &last.id, alive)?) {
+                task.warn(&change)?;
+            }
+        }
+        if let Some(app) = selection::apps(&objects).find(|one| one.id == app.id) {
+            task.step(&format!(
+                "Visitors: {}; a guard that was set after the last backup does not return",
+                app.visitors
             ))?;
         }
         for access in access::additional(task, &app, &objects)? {
@@ -125,7 +131,7 @@ fn announce_returns(task: &Task<'_>, objects: &[BackupObject]) -> Result<()> {
     for object in objects {
         match object {
             BackupObject::Route(route) if ROUTES.get(store, &[route.id.as_str()])?.is_none() => {
-                task.step(&format!("Restoring the deleted route {route}"))?;
+                task.step(&format!("The backup has the deleted route {route}"))?;
             }
             BackupObject::Task { app, name, .. } if TASKS.get(store, &[app.as_str(), name.as_str()])?.is_none() => {
                 task.step(&format!("Restoring the deleted task {name}"))?;
