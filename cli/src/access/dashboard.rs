@@ -129,6 +129,9 @@ pub(crate) fn dashboard(context: &Context, args: Dashboard) -> Result<()> {
                 }
                 anyhow::Ok(new)
             })?;
+            if old.is_some() {
+                term::note("browsers that were signed in through the provider have to sign in again");
+            }
             let dropped = old.map(|old| dropped_flags(&old, &settings)).unwrap_or_default();
             if !dropped.is_empty() {
                 term::note(&format!(

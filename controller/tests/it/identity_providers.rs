@@ -290,3 +290,26 @@ fn rule_stays_with_its_app_through_a_rename_and_a_new_secret() {
     let own = world.client.call(&endpoints::APP, &["news"], &()).unwrap();
     assert_eq!([grant.role_for(&own), grant.role_for(&other)], [Some(Role::AppAdmin), Some(Role::AppDeploy)]);
 }
+
+#[test]
+fn rule_stays_with_its_deleted_app_when_the_settings_are_sent_back() {
+    let world = &world(&["shop", "admin"]);
+    set_up(world, ISSUER, false);
+    allow(world, "group:dev", "app-deploy", &["shop", "admin"]);
+    let root = world.cli();
+    let original = root.json("apps");
+    let apps_of_ann = || {
+        root.sh(&format!("echo s | slipway dashboard oidc set {ISSUER} --client-id slipway")).ok();
+        let ann = sign_in(world, &json!({ "claims": { "sub": "ann", "groups": ["dev"] } })).unwrap();
+        let apps = ann.call(&endpoints::APPS, &[], &()).unwrap();
+        assert!(apps.iter().all(|app| original.to_string().contains(app.id.as_str())));
+        apps.len()
+    };
+    root.ok("delete admin --yes");
+    assert_eq!(apps_of_ann(), 1);
+    world.app("admin");
+    assert_eq!(apps_of_ann(), 1);
+    root.ok("delete admin --yes --purge");
+    root.ok("undelete admin");
+    assert_eq!(apps_of_ann(), 2);
+}

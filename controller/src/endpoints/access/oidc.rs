@@ -37,7 +37,6 @@ use crate::endpoints::etag;
 use crate::limits::{LAPSE_DAYS_MAX, OIDC_REQUESTS_MAX, OIDC_RULES_MAX};
 use crate::records::change::{Change, json};
 use crate::records::dashboard::{self, secure_host};
-use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::users::{self, rules, scopes};
 use crate::records::{audit, credentials, secrets};
@@ -302,19 +301,21 @@ pub(crate) fn status(controller: &Controller) -> Result<OidcStatus, ApiError> {
     })
 }
 
-/// The settings, whose rules name their apps as those are named now. Clients send the rules back, and another app may have an
-/// earlier name.
+/// The settings, whose rules name their apps as those are named now, and deleted ones by their ids. Clients send the rules back, and
+/// another app may have an earlier name.
 fn with_present_names(controller: &Controller) -> Result<Option<OidcRecord>, ApiError> {
     let Some(mut record) = users::oidc(&controller.store)? else { return Ok(None) };
     for (rule, grant) in record.settings.rules.iter_mut().zip(&record.grants) {
+        if *grant == Grant::nothing() {
+            continue;
+        }
         let mut names = Vec::new();
         for id in &grant.apps {
-            names.extend(find_app_by_id(&controller.store, id)?.map(|row| row.value.name.to_string()));
+            names.extend(scopes::name(&controller.store, &Scope::App(id.clone()))?);
         }
-        if !names.iter().all(|name| rule.apps.contains(name)) {
-            rule.apps.retain(|name| Scope::of_project(name).is_some());
-            rule.apps.extend(names);
-        }
+        rule.apps.retain(|name| Scope::of_project(name).is_some() || names.contains(name));
+        names.retain(|name| !rule.apps.contains(name));
+        rule.apps.extend(names);
     }
     Ok(Some(record))
 }
@@ -364,8 +365,12 @@ pub(crate) fn set(controller: &Controller, call: &Call, settings: OidcSettings) 
 fn grant(controller: &Controller, call: &Call, rule: &OidcRule) -> Result<Grant, ApiError> {
     scopes::check_role(&controller.store, rule.role, &rule.apps)?;
     let mut parts = Vec::from_iter(rule.apps.is_empty().then(|| Grant::new(rule.role, [])));
+    let present = users::oidc(&controller.store)?.map(|record| record.grants).unwrap_or_default();
     for name in &rule.apps {
-        if let Scope::App(id) = scopes::find(&controller.store, call.by(), name)?.0 {
+        // A deleted app keeps its rule, since it can return.
+        if let Some(id) = present.iter().flat_map(|grant| &grant.apps).find(|id| id.as_str() == name) {
+            parts.push(Grant::new(rule.role, [id.clone()]));
+        } else if let Scope::App(id) = scopes::find(&controller.store, call.by(), name)?.0 {
             parts.push(Grant::new(rule.role, [id]));
         }
     }
@@ -427,15 +432,15 @@ fn store(controller: &Controller, call: &Call, mut record: OidcRecord) -> Result
     secrets::seal_texts(controller, OIDC_OWNER, std::iter::once(&mut record.settings.client_secret.0))?;
     controller.writer.commit(call, || {
         etag::check(call, || status(controller))?;
-        {
-            let old = users::oidc(&controller.store)?.map(|old| old.settings.rules).unwrap_or_default();
-            let mut change =
-                put(&record).detailed(record.settings.issuer.clone()).authored("oidc", String::new(), None);
-            for rule in record.settings.rules.iter().filter(|rule| !old.contains(rule)) {
-                change = change.authored("oidc_rule", rule.users.clone(), None).detailed(words(rule));
-            }
-            Ok((change, ()))
+        let old = with_present_names(controller)?.map(|old| old.settings.rules).unwrap_or_default();
+        let mut change = put(&record).detailed(record.settings.issuer.clone()).authored("oidc", String::new(), None);
+        for rule in record.settings.rules.iter().filter(|rule| !old.contains(rule)) {
+            change = change.authored("oidc_rule", rule.users.clone(), None).detailed(words(rule));
         }
+        for rule in old.iter().filter(|rule| !record.settings.rules.contains(rule)) {
+            change = change.detailed(format!("no longer: {}", words(rule)));
+        }
+        Ok((change, ()))
     })?;
     Ok(())
 }
