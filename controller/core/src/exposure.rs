@@ -28,6 +28,21 @@ pub fn is_same_place(one: &Route, other: &Route) -> bool {
     (one.kind, one.port, &one.domain, &one.path) == (other.kind, other.port, &other.domain, &other.path)
 }
 
+/// The guards that `now` lacks, compared with the most open of the earlier admissions.
+fn least_lost(earlier: impl Iterator<Item = Admission>, now: &Admission) -> Vec<String> {
+    let mut least = Vec::new();
+    for before in earlier.filter(|before| !before.is_closed) {
+        let lost = before.lost_in(now);
+        if lost.is_empty() {
+            return lost;
+        }
+        if least.is_empty() || lost.len() < least.len() {
+            least = lost;
+        }
+    }
+    least
+}
+
 impl Guards {
     /// The same with a new or changed route.
     #[must_use]
@@ -79,6 +94,39 @@ impl Guards {
             lost.retain(|one| !of_app.contains(one));
             if !lost.is_empty() {
                 found.push(format!("{} {}", name(place), lost.join(" and ")));
+            } else if !self.routes.contains(place) {
+                found.extend(self.opened_paths(after, place));
+            }
+        }
+        found
+    }
+
+    /// The paths that had a guard under every name, and that `after` serves without it under the name of `place`.
+    fn opened_paths(&self, after: &Guards, place: &Route) -> Vec<String> {
+        let mut found = Vec::new();
+        for guarded in self.routes.iter().filter(|route| route.path.len() > 1 && route.path != place.path) {
+            if Audience::of_policy(&guarded.policy).is_default() {
+                continue;
+            }
+            // A path under the same name is compared as a route of its own.
+            if guarded.domain == place.domain || !is_below(&guarded.path, &place.path) {
+                continue;
+            }
+            let admission = |guards: &Guards, host: &Route| {
+                let route = guards.serving(&Route { path: guarded.path.clone(), ..host.clone() })?;
+                let is_same =
+                    route.service == guarded.service && route.policy.target_port == guarded.policy.target_port;
+                is_same.then(|| Admission::of(route, &after.visitors))
+            };
+            let Some(now) = admission(after, place) else { continue };
+            let hosts = self
+                .routes
+                .iter()
+                .filter(|host| host.service == guarded.service && is_below(&guarded.path, &host.path));
+            let lost = least_lost(hosts.filter_map(|host| admission(self, host)), &now);
+            let text = format!("{} at {} {}", guarded.path.trim_end_matches('/'), name(place), lost.join(" and "));
+            if !lost.is_empty() && !found.contains(&text) {
+                found.push(text);
             }
         }
         found
@@ -93,10 +141,13 @@ impl Guards {
         if !of_app.is_empty() {
             return of_app;
         }
-        let earlier = self.routes.iter().filter(|other| other.service == route.service);
-        let earlier = earlier.filter(|other| route.path == "/" || other.path == "/" || other.path == route.path);
-        let earlier = earlier.map(|other| Admission::of(other, &self.visitors)).filter(|other| !other.is_closed);
-        earlier.map(|other| other.lost_in(admission)).min_by_key(Vec::len).unwrap_or_default()
+        let of_service = self.routes.iter().filter(|other| other.service == route.service);
+        let is_new_root = route.path == "/" && of_service.clone().all(|other| other.path != "/");
+        let earlier = of_service.filter(|other| {
+            let same_path = Route { path: route.path.clone(), ..(*other).clone() };
+            is_new_root || self.serving(&same_path).is_some_and(|serving| is_same_place(serving, other))
+        });
+        least_lost(earlier.map(|other| Admission::of(other, &self.visitors)), admission)
     }
 
     /// Warnings of the routes that admit strangers to what another route guards. One that is `public` is meant to.
