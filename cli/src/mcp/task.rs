@@ -14,6 +14,7 @@ use types::app::Map;
 use types::route::{Route, RouteKind};
 
 use super::tools::{DEPLOY_TIMEOUT, Task};
+use crate::releases::previews;
 use crate::support::context::{Context, route_url};
 use crate::support::failure::invalid;
 
@@ -106,12 +107,24 @@ impl Runner<'_> {
             )));
         }
         let command = ["deploy".to_owned(), path.to_string_lossy().into_owned(), format!("--preview={branch}")];
-        let new = endpoints::NewPreview { branch: branch.to_owned(), pull_request: None, is_untrusted: false };
-        let own = self.context.controller()?.call(&endpoints::PREVIEW_CREATE, &[&self.context.app_name()?], &new)?;
+        let (own, is_new) = previews::open(self.context, branch)?;
         self.preview.get_or_init(|| own.name.to_string());
         let output = self.command(&command, DEPLOY_TIMEOUT)?;
-        let said = mask(output.text.trim_end(), &values(&self.context.with_app(own.name.as_str()))?);
-        Ok(Output { text: format!("{said}\nThe preview is the app {}.", own.name), ..output })
+        let mut services = self.context.controller()?.call(&endpoints::APPS, &[], &())?;
+        services.retain(|app| app.preview.as_ref().is_some_and(|preview| preview.group.as_ref() == Some(&own.id)));
+        let mut text = output.text.trim_end().to_owned();
+        for app in services.iter().chain([&own]) {
+            text = mask(&text, &values(&self.context.with_app(app.name.as_str()))?);
+        }
+        if output.has_failed && is_new && previews::end_if_unused(self.context, &own)? {
+            return Ok(Output { text: format!("{text}\n{} was removed again.", own.name), ..output });
+        }
+        text = format!("{text}\nThe preview is the app {}.", own.name);
+        if !services.is_empty() {
+            let names = Vec::from_iter(services.iter().map(|app| app.name.as_str())).join(", ");
+            text = format!("{text} The other tools take the apps of its services: {names}.");
+        }
+        Ok(Output { text, ..output })
     }
 
     /// The output of a command without the values of an app's variables, from before and after it.

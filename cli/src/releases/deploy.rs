@@ -73,7 +73,7 @@ pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
     let context = parent.as_ref().unwrap_or(context);
     // A preview is created only after the arguments have been read.
     let in_app = |deploy: &dyn Fn(&Context) -> Result<()>| match &args.preview {
-        Some(branch) => deploy(&context.with_app(super::previews::open(context, branch)?.name.as_str())),
+        Some(branch) => super::previews::deploy(context, branch, deploy),
         None => deploy(context),
     };
     match &args.image {
@@ -146,6 +146,10 @@ fn deploy_image(
     }
     let controller = context.controller()?;
     let app = context.app(&controller)?;
+    if app.preview.is_some() && types::compose::home_of(&app).is_some() {
+        let error = types::Fault::NotSupported.error("the preview of a project has all of its services");
+        return Err(error.hint("deploy the project's directory: `slipway deploy . --preview BRANCH`").into());
+    }
     let artifact = match (imported, args.options.dry_run) {
         (Some(artifact), _) => artifact,
         (None, false) => images::current(context, &controller, image, &args.access)?,

@@ -16,6 +16,7 @@ use types::{Fault, units};
 use crate::data::resource::explain_old_controller;
 use crate::jobs::limit;
 use crate::routes::route::on_or_off;
+use crate::support::consent::OwnWork;
 use crate::support::context::Context;
 use crate::support::input::{Consent, confirm};
 use crate::support::term::{self, Format};
@@ -150,22 +151,49 @@ fn await_data(controller: &Client, app: &App) -> Result<()> {
     Ok(())
 }
 
-/// The selected app's preview of a branch, once it can be deployed. It is created if it is missing.
-pub(super) fn open(context: &Context, branch: &str) -> Result<App> {
+/// The selected app's preview of a branch, and whether this call has created it.
+pub(crate) fn open(context: &Context, branch: &str) -> Result<(App, bool)> {
     let controller = context.controller()?;
     let parent = context.app(&controller)?;
-    if types::compose::home_of(&parent).is_some() {
-        let error = Fault::NotSupported.error(format!("a preview of {} has all services of its project", parent.name));
-        bail!(error.hint("push the branch: `git push slipway BRANCH`"));
-    }
+    let known = controller.call(&endpoints::PREVIEWS, &[parent.id.as_str()], &())?.previews;
     let new = endpoints::NewPreview { branch: branch.to_owned(), ..Default::default() };
-    let app = controller.clone().timeout(None).call(&endpoints::PREVIEW_CREATE, &[parent.id.as_str()], &new)?;
+    let app = controller.timeout(None).call(&endpoints::PREVIEW_CREATE, &[parent.id.as_str()], &new)?;
+    let is_new = known.iter().all(|one| one.id != app.id);
+    Ok((app, is_new))
+}
+
+/// Deploy to that preview, once it has its data. A new one ends again if the deployment is refused.
+pub(super) fn deploy(context: &Context, branch: &str, deploy: &dyn Fn(&Context) -> Result<()>) -> Result<()> {
+    let (app, is_new) = open(context, branch)?;
     term::note(&format!("the preview of {branch} is the app {}", app.name));
     if let Some(preview) = app.preview.as_ref().filter(|preview| preview.phase == PreviewPhase::Preparing) {
         preview.notes.iter().for_each(|note| term::note(note));
-        await_data(&controller, &app)?;
+        await_data(&context.controller()?, &app)?;
     }
-    Ok(app)
+    let outcome = deploy(&context.with_app(app.name.as_str()));
+    if outcome.is_err() && is_new && end_if_unused(context, &app).unwrap_or(false) {
+        term::note(&format!("{} was removed again", app.name));
+    }
+    outcome
+}
+
+/// End a preview that has no code, and no build or scrub whose failure somebody may look up. Returns whether it has ended.
+pub(crate) fn end_if_unused(context: &Context, app: &App) -> Result<bool> {
+    let controller = context.controller()?;
+    let id = [app.id.as_str()];
+    let Some(preview) = controller.call(&endpoints::APP, &id, &())?.preview else { return Ok(false) };
+    if preview.phase != PreviewPhase::Ready
+        || !controller.call(&endpoints::BUILDS, &id, &())?.is_empty()
+        || controller.call(&endpoints::APP_RELEASES, &id, &())?.iter().any(|release| !release.artifacts.is_empty())
+    {
+        return Ok(false);
+    }
+    controller.consenting(std::sync::Arc::new(OwnWork)).call(
+        &endpoints::PREVIEW_DELETE,
+        &[preview.parent.as_str(), id[0]],
+        &(),
+    )?;
+    Ok(true)
 }
 
 pub(crate) fn previews(context: &Context, args: Previews) -> Result<()> {
@@ -315,16 +343,17 @@ fn show_settings(settings: &PreviewSettings, all: &endpoints::Previews) {
     };
     let inherited = Vec::from_iter(settings.inherit.iter().map(String::as_str)).join(", ");
     let state = |is_own: bool, has: fn(&Audience) -> bool| {
-        let parents =
-            Vec::from_iter(all.visitors.iter().filter(|(_, visitors)| has(visitors)).map(|(name, _)| name.as_str()));
-        if is_own || parents.is_empty() {
+        let names = |is_on: bool| {
+            let apps = all.visitors.iter().filter(|(_, visitors)| has(visitors) == is_on);
+            Vec::from_iter(apps.map(|(name, _)| name.as_str())).join(", ")
+        };
+        let (with, without) = (names(true), names(false));
+        if is_own || with.is_empty() {
             on_or_off(is_own)
+        } else if without.is_empty() {
+            format!("on, as for {with}{}", if settings.source.is_some() { " or its forked data" } else { "" })
         } else {
-            format!(
-                "on, as for {}{}",
-                parents.join(", "),
-                if settings.source.is_some() { " or its forked data" } else { "" }
-            )
+            format!("only for the previews of {with}; off for those of {without}")
         }
     };
     let lists = all.visitors.iter().filter(|(_, one)| !one.allow.is_empty() || !one.deny.is_empty());

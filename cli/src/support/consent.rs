@@ -47,6 +47,18 @@ impl User {
     }
 }
 
+/// Accepts the removal of something that the same command has created.
+#[derive(Debug)]
+pub(crate) struct OwnWork;
+
+impl Consenter for OwnWork {
+    fn decide(&self, _: &[Harm]) -> Result<(), ApiError> {
+        Ok(())
+    }
+
+    fn accepted(&self, _: &[Harm]) {}
+}
+
 impl Consenter for User {
     fn decide(&self, harms: &[Harm]) -> Result<(), ApiError> {
         // A command that has asked for the name of what it destroys does so with a controller of any version.

@@ -74,6 +74,8 @@ fn login_of_one_route_is_not_passed_by_a_preview_an_import_or_a_restore() {
     let (cluster, router, admin) = start();
     let (world, cli) = (&cluster.world, blog(&admin));
     cli.ok("previews on");
+    has(&cli.fails("deploy box:1 --preview typo --from v99"), &["was removed again"]);
+    assert!(!cli.ok("previews").contains("typo"));
     cli.ok("deploy box:1 --preview early");
     cli.ok("route add tcp:3008");
     let earlier = world.client.call(&endpoints::ROUTES, &["blog"], &()).unwrap();

@@ -87,6 +87,10 @@ fn cluster_pushed_compose_file_is_a_project_whose_branches_get_previews() {
     let _ = app.git(&["push", "slipway", "--delete", "try"]).ok();
     inventory.wait_until_restored(host, &ids);
 
+    let _ = app.slipway_here(&["deploy", ".", "--preview", "upload"]).ok();
+    let url = &list(host, "stack")[0].urls["page"];
+    assert_eq!(host.get_host(url.split(['/', ':']).nth(3).unwrap()).unwrap().body, "two");
+
     let _ = app.git(&["checkout", "--quiet", "main"]).ok();
     app.change(&[("compose.yaml", &file.replace("other: {build: other", "other: {build: missing"))]);
     has(&app.push().failed(), &["services.other.build"]);

@@ -54,6 +54,10 @@ pub(super) fn deploy(
     let current =
         app.release.as_ref().map(|id| controller.call(&endpoints::RELEASE, &[id.as_str()], &())).transpose()?;
     let mut facts = facts(&controller, &app, current.as_ref())?;
+    // A project, and an app without code, build the services of that file.
+    if types::compose::home_of(&app).is_none() && (!facts.is_new || app.preview.is_some()) {
+        note_compose_file(path);
+    }
     facts.env = from.as_ref().or(current.as_ref()).map(|release| release.env.clone()).unwrap_or_default();
     apply(&variables, &mut facts.env);
     // A failed first deployment leaves no current release, so its settings are saved in one without code.
@@ -109,8 +113,8 @@ fn without_portless_check(settings: &Settings) -> Settings {
     settings
 }
 
-/// Refuses a missing path and a Dockerfile, and points to a Compose file that may have been meant.
-pub(super) fn check_path(path: &Path) -> Result<()> {
+/// Refuses a missing path and a Dockerfile.
+fn check_path(path: &Path) -> Result<()> {
     let metadata =
         std::fs::metadata(path).map_err(|error| invalid(format!("cannot read {}: {error}", path.display())))?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -119,6 +123,11 @@ pub(super) fn check_path(path: &Path) -> Result<()> {
         let error = invalid(format!("{} is a Dockerfile, and deploy takes the directory to build", path.display()));
         return Err(error.hint(format!("slipway deploy . --dockerfile {file}")).into());
     }
+    Ok(())
+}
+
+/// Points to a Compose file that may have been meant.
+fn note_compose_file(path: &Path) {
     let exists = |name: &&str| path.join(name).exists();
     if let Some(file) = COMPOSE_FILES.into_iter().find(exists)
         && !DOCKERFILES.into_iter().chain(BUILDPACK_FILES.split_whitespace()).any(|name| exists(&name))
@@ -126,5 +135,4 @@ pub(super) fn check_path(path: &Path) -> Result<()> {
         let file = types::process::quoted(&[path.join(file).to_string_lossy()]);
         term::note(&format!("this builds one app; to deploy the services of {file}: slipway compose --file {file} up"));
     }
-    Ok(())
 }
