@@ -73,6 +73,9 @@ impl GrantFlags {
 /// Role, apps and expiry in one line.
 pub(crate) fn summary(grant: &Grant, expires_at: Option<&str>, apps: &[App]) -> String {
     let expiry = expires_at.map_or_else(|| "never expires".to_owned(), |end| format!("expires {end}"));
+    if *grant == Grant::nothing() {
+        return format!("no role; {expiry}");
+    }
     format!("role {} for {}; {expiry}", grant.role, scope(grant, apps))
 }
 

@@ -119,11 +119,17 @@ fn list(context: &Context) -> Result<()> {
 }
 
 fn create(context: &Context, request: &NewToken) -> Result<()> {
-    // From elsewhere the cluster is reached already, or this could not be asked.
-    let place = if context.is_remote()? { None } else { Some(context.local_host()?.open_api(context)?) };
     let controller = context.controller()?;
     let apps = controller.call(&endpoints::APPS, &[], &())?;
     let made = controller.call(&endpoints::TOKEN_CREATE, &[], request)?;
+    // A refused request must not open the API, and a failure to open it must not lose the secret.
+    let mut place = None;
+    if !context.is_remote()? {
+        match context.local_host().and_then(|host| host.open_api(context)) {
+            Ok(opened) => place = Some(opened),
+            Err(error) => term::note(&format!("warning: other machines cannot reach the API: {error:#}")),
+        }
+    }
     let granted = grant::summary(&made.token.grant, made.token.expires_at.as_deref(), &apps);
     term::note(&format!("Created token {}: {granted}", made.token.name));
     if context.format == Format::Json {

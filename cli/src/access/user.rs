@@ -149,6 +149,11 @@ fn roles(user: &User) -> String {
     if user.roles.is_empty() { "no role".to_owned() } else { Vec::from_iter(user.roles.iter().map(one)).join(", ") }
 }
 
+/// Only a cluster-admin sees all roles of other users.
+fn sees_all_roles(context: &Context) -> Result<bool> {
+    Ok(context.controller()?.call(&endpoints::WHOAMI, &[], &())?.grant.role == Role::ClusterAdmin)
+}
+
 fn list(context: &Context) -> Result<()> {
     let users = context.controller()?.call(&endpoints::USERS, &[], &())?;
     if context.format == Format::Json {
@@ -160,7 +165,8 @@ fn list(context: &Context) -> Result<()> {
     let row = |user: &User| {
         vec![user.name.clone(), user.state.clone(), term::age_of(user.signed_in_at.as_deref()), roles(user)]
     };
-    term::table(&["NAME", "STATE", "SIGNED IN", "ROLES"], &Vec::from_iter(users.iter().map(row)));
+    let heading = if sees_all_roles(context)? { "ROLES" } else { "ROLES FOR YOUR APPS" };
+    term::table(&["NAME", "STATE", "SIGNED IN", heading], &Vec::from_iter(users.iter().map(row)));
     Ok(())
 }
 
@@ -173,10 +179,11 @@ fn show(context: &Context, detail: &UserDetail) -> Result<()> {
     line("User", &format!("{}, {}", user.name, user.state));
     line("Roles", &roles(user));
     user.provider.iter().for_each(|issuer| line("Provider", issuer));
-    user.lapses_at
-        .iter()
-        .filter(|_| user.state != "removed")
-        .for_each(|end| line("Lapses", &format!("{end}, unless they sign in there again")));
+    if let Some(end) = &user.lapses_at
+        && user.state != "removed"
+    {
+        line("Lapses", &format!("{end}, unless they sign in there again"));
+    }
     user.passkeys.iter().for_each(|passkey| {
         line(
             "Passkey",
@@ -201,7 +208,7 @@ fn strict(context: &Context, state: Option<bool>) -> Result<()> {
     term::out(if now.strict { "on" } else { "off" });
     term::note(
         "while it is on:\n  protection also covers erasing history, making an app less private, removing the last admin, and `domain set`\n  \
-         the role app-preview cannot take a domain, and has a limit on jobs\n  \
+         the role app-preview cannot take a domain or list users, and has a limit on jobs\n  \
          an invitation gives no role to an account that has only the invited address",
     );
     Ok(())
@@ -241,6 +248,8 @@ fn note_credentials(detail: &UserDetail) {
 
 fn invite(context: &Context, mut new: NewUser) -> Result<()> {
     let controller = context.controller()?;
+    // On a host, the API is opened before the invitation is requested.
+    api::users::check_name(&new.name)?;
     super::grant::check_apps(&controller, &new.apps)?;
     let known = controller.call(&endpoints::USER, &[&new.name], &()).ok();
     if !new.reset && context.user.is_asked() && known.as_ref().is_some_and(|known| !known.user.passkeys.is_empty()) {
@@ -283,11 +292,12 @@ fn invite(context: &Context, mut new: NewUser) -> Result<()> {
 }
 
 fn set_role(context: &Context, name: &str, role: Option<Role>, scopes: Scopes) -> Result<()> {
+    let limit = if sees_all_roles(context)? { "" } else { " among your apps" };
     let change = RoleChange { role, apps: context.scope(scopes.apps) };
     let user = context.controller()?.call(&endpoints::USER_ROLE_SET, &[name], &change)?;
     if context.format == Format::Json {
         return term::json(&user);
     }
-    term::out(&term::field(&format!("{} has {}", user.name, roles(&user))));
+    term::out(&term::field(&format!("{} has {}{limit}", user.name, roles(&user))));
     Ok(())
 }

@@ -169,10 +169,10 @@ pub(crate) fn draft(
         cron: change.cron.unwrap_or(old.cron),
         alerts: change.alerts.unwrap_or(old.alerts),
     };
-    let named = change
-        .source
-        .clone()
-        .or_else(|| old.source.filter(|_| (&new.scrub, &new.service) != (&old.scrub, &old.service)).map(String::from));
+    let mut named = change.source.clone();
+    if named.is_none() && (&new.scrub, &new.service) != (&old.scrub, &old.service) {
+        named = old.source.map(String::from);
+    }
     match named.as_deref() {
         None => {}
         Some("") => new.source = None,

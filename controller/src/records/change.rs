@@ -145,9 +145,9 @@ impl Change {
 
     /// Record the author of a new password, who has seen it.
     pub(crate) fn with_password(self, app: &AppId, old: Option<&String>, new: Option<&String>) -> Change {
-        match new.filter(|_| new != old) {
-            Some(digest) => self.authored("password", format!("{digest:.12}"), Some(app)),
-            None => self,
+        match new {
+            Some(digest) if new != old => self.authored("password", format!("{digest:.12}"), Some(app)),
+            _ => self,
         }
     }
 

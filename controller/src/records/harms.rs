@@ -157,8 +157,9 @@ fn check_confirmation(
     }
     let id = format!("{}{:.20}", prefix(by), digest(&json(&parts)));
     let action = Vec::from_iter(parts.values().map(String::as_str).into_set()).join("; ");
+    let reach = if apps.is_empty() { "this can affect the whole cluster, and " } else { "" };
     let error = Fault::ConfirmationRequired.error(format!(
-        "app {} is protected, so a person has to confirm this: {}",
+        "{reach}app {} is protected, so a person has to confirm this: {}",
         app.name,
         os::text::printable(&action, ACTION_CHARS_MAX)
     ));

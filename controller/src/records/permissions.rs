@@ -6,11 +6,12 @@ use api::indexes::PREVIEWS;
 use api::objects::APPS;
 use stdx::IntoTree as _;
 use store_client::StoreClient;
-use types::access::{Grant, Guarded as _, Principal, Role};
+use types::access::{Grant, Guarded as _, Origin, Principal, Role};
 use types::app::App;
 use types::{ApiError, AppId, Fault};
 
 use crate::records::apps::system;
+use crate::records::change::wording::quoted;
 use crate::records::index::Lookup;
 use crate::records::lookup::{find_app_by_id, no_such_app};
 use crate::records::state::Controller;
@@ -78,15 +79,30 @@ pub(crate) fn too_little(by: &Principal, role: Role, what: &str) -> ApiError {
 
 fn lacking(by: &Principal, own: Role, role: Role, what: &str) -> ApiError {
     let error = Fault::RoleTooSmall.error(format!("{what} needs the role {role}, and {} has {own}", by.name));
-    match (own, &by.origin.ownership.user) {
-        (Role::AppPreview, _) => error.hint(
-            "that role works in previews: use `slipway deploy . --preview BRANCH`, and name the preview with --app",
-        ),
-        (_, Some(_)) => error.hint(
-            "`slipway user show` lists your roles, and an admin can add one with `slipway user grant NAME --role ROLE`",
-        ),
-        (_, None) => error,
+    if own == Role::AppPreview {
+        return error.hint("that role changes only the previews that it creates, with `slipway deploy . --preview BRANCH`; name one with --app");
     }
+    let Origin { ownership, credential, is_person, .. } = &by.origin;
+    let Some(user) = &ownership.user else { return error };
+    let scope = if role == Role::ClusterAdmin { "" } else { " --for APP" };
+    let grant = format!("an admin can add it with `slipway user grant {} --role {role}{scope}`", quoted(user));
+    if credential.is_none() || *is_person || ownership.role_max >= Some(role) {
+        return error.hint(format!("`slipway user show` lists your roles, and {grant}"));
+    }
+    error.hint(format!(
+        "a key or a token has a limit of its own: use `slipway key add --role {role}` or `slipway token create NAME --role {role}`; if `slipway user show` lacks the role too, {grant}"
+    ))
+}
+
+/// Whether a grant has no app but previews of the role `app-preview`.
+pub(crate) fn has_only_own_previews(store: &StoreClient, grant: &Grant) -> Result<bool, ApiError> {
+    let Some(apps) = grant.named_apps() else { return Ok(false) };
+    for id in &apps {
+        if find_app_by_id(store, id)?.is_some_and(|row| !row.value.is_restricted()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// The part of a grant that has at least `role`, including the previews that a lower role administers.

@@ -264,6 +264,7 @@ fn contractor_takes_no_domain_and_few_jobs_in_a_strict_cluster() {
     let contractor = world.cli_as(Role::AppPreview, &["blog"]).app(&own);
     let commands = [
         ("route add www.example.com", "cannot take the domain"),
+        ("user", "a preview does not count"),
         ("scale web=9 --no-wait", "can have 8"),
         ("autoscale set web --min 1 --max 20 --requests 100", "can have 8"),
     ];

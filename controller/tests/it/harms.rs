@@ -163,6 +163,13 @@ fn no_file_import_or_old_release_leads_into_a_protected_private_app() {
         has(&cli.fails(command), &["confirmation_required", "make blog less private"]);
         assert!(!cli.ok("apps").contains("spy"), "{command}");
     }
+    let routes = "routes: [{domain: nobody.example, path: /a}]";
+    cli.write(
+        "compose.yaml",
+        format!("name: spy\nservices: {{web: {{image: 'box:1', ports: ['80'], x-slipway: {{{routes}}}}}}}"),
+    );
+    has(&cli.fails("compose up"), &["needs a route for nobody.example"]);
+    assert!(!cli.ok("apps").contains("spy"));
     has(&cli.fails("route remove blog.example.org --app blog"), &["confirmation_required", "its last route"]);
     let admin = outside(world.dir.path(), &token(world, "admin", Role::AppAdmin, &[]));
     let id = os::entropy::uuid();

@@ -86,7 +86,10 @@ impl AnonymousClient {
         let mut ways = Vec::new();
         for name in NAMES {
             let apps = Vec::from_iter(states.iter().filter_map(|state| state.apps.get(name)));
-            let Some(app) = apps.first().filter(|_| apps.iter().all(|app| app.is_private())) else { continue };
+            let Some(app) = apps.first() else { continue };
+            if !apps.iter().all(|app| app.is_private()) {
+                continue;
+            }
             ways.extend([own_domain(name), app.domain()].map(|domain| Address { domain, port: HTTP_PORT }));
             ways.push(Address { domain: own_domain(name), port: app.tcp_port() });
         }

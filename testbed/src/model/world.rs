@@ -151,8 +151,10 @@ impl World {
         let mut state = State::default();
         let mut played = Vec::new();
         let mut run = |world: &mut World, one: Move, state: &mut State| {
-            let is_known = world.has_guards || !matches!(one.step, Step::ToggleGuard(..) | Step::ToggleProjectLogin);
-            let Some(after) = state.expect(&one).filter(|_| is_known) else { return Ok(()) };
+            if !world.has_guards && matches!(one.step, Step::ToggleGuard(..) | Step::ToggleProjectLogin) {
+                return Ok(());
+            }
+            let Some(after) = state.expect(&one) else { return Ok(()) };
             played.push(one);
             one.lines(state).iter().for_each(|line| say(line));
             world.take(one, state, after).map(|after| *state = after)

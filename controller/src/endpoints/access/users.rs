@@ -13,10 +13,10 @@ use super::{app_logins, devices, holdings, keys, passkeys, tokens};
 use crate::limits::USER_ROLES_MAX;
 use crate::records::change::{Change, now_text};
 use crate::records::cluster::hosts;
-use crate::records::permissions;
 use crate::records::state::Controller;
 use crate::records::traces;
 use crate::records::users::{self, Access, scopes};
+use crate::records::{permissions, protection};
 
 pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {
     service
@@ -52,9 +52,13 @@ pub(crate) fn named(store: &StoreClient, call: &Call) -> Result<UserRecord, ApiE
 
 /// The same, if it is the caller's own user or the caller is a cluster admin.
 fn find(store: &StoreClient, call: &Call) -> Result<UserRecord, ApiError> {
-    let (user, by) = (named(store, call)?, call.by());
-    let is_own = by.origin.ownership.user_id.as_ref() == Some(&user.id);
-    if is_own || by.grant.role == Role::ClusterAdmin { Ok(user) } else { Err(missing(call.param(0))) }
+    let by = call.by();
+    let is_own = by.origin.ownership.user.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(call.param(0)));
+    if is_own || call.param(0) == CURRENT || by.grant.role == Role::ClusterAdmin {
+        return named(store, call);
+    }
+    let error = ApiError::new(Code::NotFound, "only a cluster-admin can look up another user");
+    Err(error.hint("`slipway user show` shows your own"))
 }
 
 pub(crate) fn active(user: UserRecord) -> Result<UserRecord, ApiError> {
@@ -84,7 +88,13 @@ fn detail(store: &StoreClient, by: &Principal, user: &UserRecord) -> Result<User
 }
 
 fn list(controller: &Controller, call: &Call) -> Result<Vec<User>, ApiError> {
-    let mut all = users::active(&controller.store)?;
+    let store = &controller.store;
+    if permissions::has_only_own_previews(store, &call.by().grant)? && protection::is_strict(store)? {
+        let error = Fault::RoleTooSmall
+            .error("the list of users needs the role app-admin for an app, and a preview does not count");
+        return Err(error.hint("`slipway user show` shows your own user"));
+    }
+    let mut all = users::active(store)?;
     all.sort_by_key(|user| user.name.to_ascii_lowercase());
     all.iter().map(|user| shown(&controller.store, call.by(), user)).collect()
 }

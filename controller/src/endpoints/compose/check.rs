@@ -67,6 +67,7 @@ fn plan_for(
     check_previews(project)?;
     let plan = compose::plan(name, project, cluster)?;
     check_orphans(cluster, &plan)?;
+    check_paths(controller, &plan)?;
     if let Some(service) =
         plan.services.iter().find(|service| !service.steps.iter().all(|(_, step)| step.role() == Role::AppDeploy))
     {
@@ -99,6 +100,27 @@ fn check_orphans(cluster: &Cluster, plan: &Plan) -> Result<(), ApiError> {
                 let text = format!("app {}, which is not in the files, still has the {}", member.app.name, item.key());
                 return Err(Fault::RouteTaken.error(text).hint("--remove-orphans removes it first"));
             }
+        }
+    }
+    Ok(())
+}
+
+/// Refuse the route of a path whose domain has no route, and gets none.
+fn check_paths(controller: &Controller, plan: &Plan) -> Result<(), ApiError> {
+    let own = controller.domain()?;
+    let mut domains = Vec::from_iter(plan.services.iter().map(|service| format!("{}.{own}", service.change.app)));
+    let mut paths = Vec::new();
+    for (_, step) in plan.services.iter().flat_map(|service| &service.steps) {
+        match step {
+            Step::Set(Item::Route(route)) if route.path.is_empty() => domains.push(route.domain.clone()),
+            Step::Set(Item::Route(route)) if !route.domain.is_empty() => paths.push((&route.domain, &route.path)),
+            _ => {}
+        }
+    }
+    for (domain, path) in paths {
+        if !domains.contains(domain) && records::routes::of_domain(&controller.store, domain)?.is_empty() {
+            let error = ApiError::invalid("path", &format!("{path} needs a route for {domain} itself"));
+            return Err(error.hint(format!("add {domain}, without a path, to the routes of a service")));
         }
     }
     Ok(())
@@ -179,7 +201,7 @@ pub(super) fn role(call: &Call, cluster: &Cluster, role: Role) -> Result<(), Api
                 call.by().name
             ));
             return Err(
-                error.hint("choose another project name with --project-name, or use a token for all of its apps")
+                error.hint(format!("this needs the role {role} for all of its apps; for a project of your own, choose another name with --project-name"))
             );
         }
         permissions::check(call.by(), role, app, app.name.as_str())?;

@@ -165,8 +165,10 @@ fn check_successor(
 ) -> Result<(), ApiError> {
     let is_stated = project.services.get(new).is_some_and(|own| own.settings.visitors != AudienceSettings::default());
     for change in plan.services.iter_mut().map(|service| &mut service.change) {
-        let is_leaving = matches!(change.action, ComposeAction::Remove | ComposeAction::Stop | ComposeAction::Orphan);
-        let Some(Member { app, .. }) = cluster.members.get(&change.service).filter(|_| is_leaving) else { continue };
+        if !matches!(change.action, ComposeAction::Remove | ComposeAction::Stop | ComposeAction::Orphan) {
+            continue;
+        }
+        let Some(Member { app, .. }) = cluster.members.get(&change.service) else { continue };
         if app.visitors.is_private() && !is_stated {
             let text = format!(
                 "the new service {new} would admit everybody, while the private service {} ({}) leaves the files",

@@ -128,7 +128,10 @@ fn add_host_ports(
     app: &App,
     is_private: bool,
 ) -> Result<(), ApiError> {
-    let Some(id) = app.release.as_ref().filter(|_| !app.is_system()) else { return Ok(()) };
+    if app.is_system() {
+        return Ok(());
+    }
+    let Some(id) = &app.release else { return Ok(()) };
     for port in routes::ports::host_ports(&controller.release(id.as_str())?.value) {
         let is_exception = is_private || !shown.visitors.is_default();
         if is_exception {
