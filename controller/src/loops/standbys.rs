@@ -53,7 +53,7 @@ fn repeat(
     let mut wait = Duration::ZERO;
     let mut failures = Failures::new(work);
     while !controller.shutdown.wait_for(wait) {
-        let rows = STANDBYS.select(&controller.store, Some).map_err(ApiError::from);
+        let rows = read(controller);
         let is_idle = rows.as_ref().is_ok_and(Vec::is_empty);
         wait = if is_idle { TEND_EVERY } else { interval };
         let outcome = rows.and_then(|rows| if is_idle { Ok(()) } else { round(&rows, &mut since) });
@@ -62,6 +62,19 @@ fn repeat(
             since.before = std::mem::take(&mut since.now);
         }
     }
+}
+
+/// All standbys. An earlier version may have stored one without volumes, which is removed.
+fn read(controller: &Controller) -> Result<Vec<Row<Standby>>, ApiError> {
+    let mut rows = Vec::new();
+    for row in STANDBYS.select(&controller.store, Some)? {
+        if row.value.volumes.is_empty() {
+            update(controller, &row, None)?;
+        } else {
+            rows.push(row);
+        }
+    }
+    Ok(rows)
 }
 
 fn present_hosts(store: &StoreClient) -> Result<Vec<HostId>, ApiError> {
@@ -225,6 +238,10 @@ fn regroup(
         {
             volumes.push(volume);
         }
+    }
+    if volumes.is_empty() {
+        // The first volume was deleted or moved between the two reads. The next round finds out which.
+        return Ok(());
     }
     let shares =
         |other: &&Row<Standby>| other.id != row.id && other.value.volumes.iter().any(|volume| volumes.contains(volume));

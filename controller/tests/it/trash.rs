@@ -422,3 +422,22 @@ fn delete_and_undelete_survive_a_killed_controller() {
     world.wait_up("blog", &release, 1);
     assert!(DELETING.select(&world.store, Some).unwrap().is_empty());
 }
+
+#[test]
+fn standby_that_has_lost_all_volumes_is_removed_and_ends_no_controller() {
+    use api::standbys::STANDBYS;
+
+    let world = &World::new();
+    let app = world.app("blog").id;
+    let standby = json!({ "id": "s", "app": app, "volumes": [], "from": crate::host::HOST, "to": null, "epoch": 1 });
+    // A second host lets the controller place it.
+    let mut other = HOSTS.get(&world.store, &[crate::host::HOST]).unwrap().unwrap().value;
+    other.id = "h2".parse().unwrap();
+    HOSTS.put(&world.store, &["h2"], &other, None).unwrap();
+    let mut presence = PRESENCE.get(&world.store, &[crate::host::HOST]).unwrap().unwrap().value;
+    presence.host = other.id;
+    PRESENCE.put(&world.store, &["h2"], &presence, None).unwrap();
+    STANDBYS.put(&world.store, &[app.as_str(), "s"], &serde_json::from_value(standby).unwrap(), None).unwrap();
+    let is_removed = || STANDBYS.get(&world.store, &[app.as_str(), "s"]).unwrap().is_none().then_some(());
+    wait_until("its removal", LIMIT, is_removed);
+}
