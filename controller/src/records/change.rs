@@ -9,6 +9,7 @@ pub(crate) mod entry;
 mod line;
 pub(crate) mod wording;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::controller::AuditEntry;
@@ -107,6 +108,8 @@ pub(crate) struct Change {
     entry: Option<AuditEntry>,
     remarks: Remarks,
     indexes: Option<Indexes>,
+    /// The rows from [`Change::put_once`], by key.
+    shared_rows: BTreeMap<String, Vec<u8>>,
 }
 
 impl Change {
@@ -165,6 +168,12 @@ impl Change {
     /// Add to the transaction.
     pub(crate) fn with(mut self, add: impl FnOnce(Txn) -> Txn) -> Change {
         self.txn = add(self.txn);
+        self
+    }
+
+    /// Write a row that several parts of the change may need. The store refuses a transaction that writes a key twice.
+    pub(crate) fn put_once(mut self, key: String, value: Vec<u8>) -> Change {
+        self.shared_rows.insert(key, value);
         self
     }
 
@@ -265,7 +274,10 @@ impl Writer {
         let _turn = self.line.enter(by.tenant());
         for _ in 0..COMMIT_TRIES_MAX {
             let counter = SETTINGS.get(&self.store, &[COUNTER])?;
-            let (change, given) = build()?;
+            let (mut change, given) = build()?;
+            for (key, value) in std::mem::take(&mut change.shared_rows) {
+                change.txn = change.txn.put(&key, value);
+            }
             if change.txn.is_empty()
                 && change.events.is_empty()
                 && !change.remarks.is_needed

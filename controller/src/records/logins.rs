@@ -25,7 +25,7 @@ pub(crate) fn check_hosts(store: &StoreClient) -> Result<(), ApiError> {
 
 /// Add the row of an app to the change that gives it a route with a login.
 pub(crate) fn put_app(change: Change, app: &App) -> Change {
-    change.with(|txn| LOGINS.put_in(txn, &[APPS, app.id.as_str()], &LoginRow::App(app.into())))
+    change.put_once(LOGINS.key(&[APPS, app.id.as_str()]), LOGINS.encode(&LoginRow::App(app.into())))
 }
 
 /// Add the removal of a user's rows to the change that removes the user. That does not wait for a leader.

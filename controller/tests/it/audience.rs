@@ -188,9 +188,12 @@ fn preview_of_another_app_gets_the_guard_of_the_data_that_it_forks() {
     cli.ok("deploy box:1 --preview late");
     assert_eq!(all(), [false, false]);
     cli.ok("route visitors allow=127.0.0.1");
+    // Each preview then has two routes, which get the login in one transaction.
+    world.cli().ok("domain set new.example");
     admin.ok("route visitors login=on --app live");
     cli.ok("deploy box:1 --preview last");
-    assert_eq!(all(), [false; 3], "a list of the parent does not replace the login");
+    assert_eq!(all(), [false; 5], "a list of the parent does not replace the login");
+    cli.ok("previews on --login");
 }
 
 #[test]

@@ -53,10 +53,18 @@ pub(super) fn run(context: &Context, controller: &Client, app: &App, typed: &[St
         .map_err(|error| explain_old_controller(error, "route visitors"))?;
     if !pairs.is_empty() {
         let mut files = Files::default();
-        all = controller.edit(&endpoints::VISITORS, &endpoints::VISITORS_SET, &id, &[], |now| {
+        let outcome = controller.edit(&endpoints::VISITORS, &endpoints::VISITORS_SET, &id, &[], |now| {
             let policy = policy::apply(&now.visitors.into_policy(Policy::default()), &pairs, &mut files)?;
             anyhow::Ok(AudienceSettings::from(Audience::of_policy(&policy)))
-        })?;
+        });
+        // The change may have been stored before the error, and nobody could find out its password.
+        if let (Err(_), Some(password)) = (&outcome, &password) {
+            let now = controller.call(&endpoints::VISITORS, &id, &());
+            if !now.is_ok_and(|now| now.visitors.password_sha256 == all.visitors.password_sha256) {
+                term::note(&format!("the password may be in effect despite the error: {password}"));
+            }
+        }
+        all = outcome?;
     }
     if context.format == Format::Json {
         let mut json = serde_json::json!(all);
