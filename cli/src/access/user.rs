@@ -178,6 +178,9 @@ fn show(context: &Context, detail: &UserDetail) -> Result<()> {
     let line = |name: &str, text: &str| term::out(&format!("{name:<10}{}", term::field(text)));
     line("User", &format!("{}, {}", user.name, user.state));
     line("Roles", &roles(user));
+    if user.was_removed_before {
+        line("Since", &format!("{}; anything older below is by the removed user of this name", user.created_at));
+    }
     user.provider.iter().for_each(|issuer| line("Provider", issuer));
     if let Some(end) = &user.lapses_at
         && user.state != "removed"

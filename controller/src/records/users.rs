@@ -23,8 +23,12 @@ fn identity_key(identity: &Identity) -> String {
     digest(&format!("identity {} {}", identity.issuer, identity.subject))
 }
 
+fn removed_key(identity: &Identity) -> String {
+    digest(&format!("removed {}", identity_key(identity)))
+}
+
 fn keys(user: &UserRecord) -> impl Iterator<Item = String> {
-    user.identity.iter().map(identity_key).chain([name_key(&user.name)])
+    user.identity.iter().map(identity_key).chain([name_key(&user.name)]).chain(user.removed_accounts.iter().cloned())
 }
 
 fn by_key(store: &StoreClient, key: &str) -> Result<Option<UserRecord>, ApiError> {
@@ -40,6 +44,20 @@ pub(crate) fn named(store: &StoreClient, name: &str) -> Result<Option<UserRecord
 /// The user with that account at a provider, who may have been removed.
 pub(crate) fn with_identity(store: &StoreClient, identity: &Identity) -> Result<Option<UserRecord>, ApiError> {
     by_key(store, &identity_key(identity))
+}
+
+/// Whether an account was that of a removed user whose name has been invited again.
+pub(crate) fn was_removed(store: &StoreClient, identity: &Identity) -> Result<bool, ApiError> {
+    Ok(USER_KEYS.get(store, &[&removed_key(identity)])?.is_some())
+}
+
+/// The record that replaces that of a removed user. It may be for another person, so their account stays locked out.
+pub(crate) fn successor(old: UserRecord, new: UserRecord) -> UserRecord {
+    let mut removed_accounts = old.removed_accounts;
+    removed_accounts.extend(old.identity.as_ref().map(removed_key));
+    removed_accounts.sort();
+    removed_accounts.dedup();
+    UserRecord { earlier_ids: [old.earlier_ids, vec![old.id]].concat(), removed_accounts, ..new }
 }
 
 /// A user who has not been removed.
@@ -91,6 +109,7 @@ pub(crate) fn blank(store: &StoreClient, name: &str, created_by: &str) -> Result
         identity: None,
         is_link_proven: false,
         earlier_ids: Vec::new(),
+        removed_accounts: Vec::new(),
         passkeys: Vec::new(),
         invitation: None,
         revocations: 0,
@@ -192,5 +211,6 @@ pub(crate) fn shown(
         created_at: user.created_at.clone(),
         created_by: user.created_by.clone(),
         signed_in_at: user.signed_in_at.clone(),
+        was_removed_before: !user.earlier_ids.is_empty(),
     })
 }

@@ -313,3 +313,19 @@ fn rule_stays_with_its_deleted_app_when_the_settings_are_sent_back() {
     root.ok("undelete admin");
     assert_eq!(apps_of_ann(), 2);
 }
+
+#[test]
+fn removed_account_stays_out_when_its_address_is_invited_for_another() {
+    let world = &world(&[]);
+    set_up(world, ISSUER, false);
+    sign_in(world, &account("first", "ann@example.org")).unwrap();
+    world.cli().ok("user remove ann@example.org");
+    let invite = |name| people::invite(&world.client, name, Role::AppRead, &[]).unwrap();
+    let code = invite("ann@example.org");
+    let renamed = account("first", "ann.old@example.org");
+    assert!(sign_in(world, &renamed).unwrap_err().message.contains("was removed"));
+    sign_in_with(world, &account("second", "ann@example.org"), Some(&code)).unwrap();
+    assert!(sign_in(world, &renamed).is_err());
+    sign_in_with(world, &renamed, Some(&invite("ann.old@example.org"))).unwrap();
+    sign_in(world, &renamed).unwrap();
+}

@@ -76,6 +76,9 @@ pub struct UserRecord {
     /// The ids that the user had before a removal, under which their earlier traces are.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_ids: Vec<UserId>,
+    /// Digests of the accounts at a provider that were removed under this name. No rule admits them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed_accounts: Vec<String>,
     /// The user's passkeys.
     #[serde(default)]
     pub passkeys: Vec<PasskeyRecord>,

@@ -35,10 +35,7 @@ pub(crate) fn draft(
     let old = users::named(store, &new.name)?;
     let mut user = match old.clone() {
         Some(old) if old.removed_at.is_none() => old,
-        Some(old) => UserRecord {
-            earlier_ids: [old.earlier_ids, vec![old.id]].concat(),
-            ..users::blank(store, &new.name, &by.name)?
-        },
+        Some(old) => users::successor(old, users::blank(store, &new.name, &by.name)?),
         None => users::blank(store, &new.name, &by.name)?,
     };
     if new.role.is_some() {

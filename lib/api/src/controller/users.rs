@@ -37,6 +37,9 @@ pub struct User {
     pub created_by: String,
     /// The time of the last sign-in (RFC 3339).
     pub signed_in_at: Option<String>,
+    /// Whether an earlier user of this name was removed. Their traces are listed with this user's.
+    #[serde(default)]
+    pub was_removed_before: bool,
 }
 
 /// One role of a user.

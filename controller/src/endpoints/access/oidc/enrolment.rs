@@ -48,6 +48,12 @@ pub(super) fn enrol(
         (known, _) => known,
     };
     let refuse = |text: String, hint: &str| Err(ApiError::new(Code::Forbidden, text).hint(hint));
+    if is_new_account && users::was_removed(store, identity)? {
+        return refuse(
+            "the user of this account was removed".to_owned(),
+            "if you were invited again, open that link, and choose the provider there",
+        );
+    }
     let roles = rules::roles(oidc, identity);
     let earlier = old.as_ref().and_then(|old| old.identity.as_ref());
     let is_another = earlier.is_some_and(|own| own.issuer == identity.issuer && own.subject != identity.subject);
