@@ -186,20 +186,28 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
         let text = format!("v{} is the current release already", current.version);
         return Err(Fault::Conflict.error(text).hint("`slipway restart` replaces its jobs").into());
     }
+    let options = args.options.with(&args.care);
+    // The list of releases has no values.
+    let whole = controller.call(&endpoints::RELEASE, &[target.id.as_str()], &())?;
+    let resources = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?;
+    let renewed = next_release::renewed(&app, &resources, &current.env, &whole)
+        .map(|new| NewRelease { how: options.how(), ..new });
     if args.options.dry_run {
-        return plan::show(
-            context,
-            &controller,
-            &app,
-            &NewPlan { deploy: target.id.to_string(), ..NewPlan::default() },
-        );
+        let deploy = if renewed.is_some() { String::new() } else { target.id.to_string() };
+        return plan::show(context, &controller, &app, &NewPlan { deploy, release: renewed, ..NewPlan::default() });
     }
     term::step(&format!("Rolling back {} from v{} to v{}", app.name, current.version, target.version));
-    // The list of releases has no values. Only a warning depends on them.
-    if let Ok(target) = controller.call(&endpoints::RELEASE, &[target.id.as_str()], &()) {
-        mind(&controller, &app, &current.env, &target.env);
+    note_variables(&resources, &current.env, renewed.as_ref().map_or(&whole.env, |new| &new.env));
+    if let Some(new) = renewed {
+        term::note(&format!(
+            "credentials were rotated after v{}, so a copy of it gets the current ones",
+            target.version
+        ));
+        let release = controller.clone().repeating().call(&endpoints::RELEASE_CREATE, &[], &new)?;
+        made(context, &controller, &app, &release, &options)?;
+        hold::note_rollback(&controller, &app);
+        return Ok(());
     }
-    let options = args.options.with(&args.care);
     let request = NewDeployment { id: target.id.to_string(), deployment: os::entropy::uuid(), how: options.how() };
     let start = os::clock::now();
     let deployment = controller.clone().repeating().call(&endpoints::DEPLOY, &[app.id.as_str()], &request)?;
@@ -329,9 +337,11 @@ pub(super) fn made(
     end(context, controller, app, release, deployment, options, start)
 }
 
-/// Warn if a change of variables removes the URL of a resource.
-fn mind(controller: &Client, app: &App, from: &Map, to: &Map) {
-    // Only a warning depends on it.
-    let resources = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &()).unwrap_or_default();
-    appspec::next_release::lost_resources(&resources, from, to).for_each(|warning| term::note(&warning));
+/// Name the variables that a rollback changes, since one may be a secret that was replaced, and warn if it removes the URL of a resource.
+fn note_variables(resources: &[types::provider::Resource], from: &Map, to: &Map) {
+    let changed = Vec::from_iter(to.keys().filter(|name| from.get(*name) != to.get(*name)).map(String::as_str));
+    if !changed.is_empty() {
+        term::note(&format!("back to their earlier values: {}", changed.join(", ")));
+    }
+    next_release::lost_resources(resources, from, to).for_each(|warning| term::note(&warning));
 }

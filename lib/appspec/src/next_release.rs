@@ -115,6 +115,42 @@ pub fn lost_resources<'a>(resources: &'a [Resource], from: &'a Map, to: &'a Map)
     })
 }
 
+/// The variables `to` of an earlier release, with the credentials that a rotation has replaced since. A resource was rotated if one of
+/// its URLs differs only before its `@`. Other variables with that URL follow.
+fn with_current_credentials(resources: &[Resource], to: &Map) -> Map {
+    let server = |url: &str| url.rsplit_once('@').map(|(_, server)| server.to_owned());
+    let mut env = to.clone();
+    for resource in resources {
+        let mut is_rotated = false;
+        for (name, new) in &resource.env {
+            if let Some(old) = to.get(name)
+                && old != new
+                && server(new).is_some()
+                && server(old) == server(new)
+            {
+                is_rotated = true;
+                env.values_mut().filter(|value| *value == old).for_each(|value| value.clone_from(new));
+            }
+        }
+        if is_rotated {
+            env.extend(resource.env.clone().into_iter().filter(|(name, _)| to.contains_key(name)));
+        }
+    }
+    env
+}
+
+/// The release that a rollback deploys in place of `target`, if the credentials in that one no longer work.
+#[must_use]
+pub fn renewed(app: &App, resources: &[Resource], current: &Map, target: &Release) -> Option<NewRelease> {
+    lost_resources(resources, current, &target.env).next()?;
+    let env = with_current_credentials(resources, &target.env);
+    if env == target.env {
+        return None;
+    }
+    let description = format!("roll back to v{} with the current credentials", target.version);
+    Some(NewRelease { env, expects: None, ..copy(app, Some(target), &description) })
+}
+
 /// Removes the variables of an imported file that the platform or one of the app's resources sets, and returns a note about each kind.
 /// A file from a laptop has the address of the laptop's database.
 pub fn leave_out_managed(variables: &mut Map, resources: &[Resource]) -> Vec<String> {
