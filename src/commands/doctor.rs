@@ -206,13 +206,14 @@ fn cluster(config: &Config, seen: &mut Seen) {
     }
 }
 
-/// Requests a nonexistent app from the router, which marks its own error responses with a header. `None` is a timeout.
+/// Sends a request without a host name, which not even a route for `*` gets. The router marks its own error responses with a header.
+/// `None` is a timeout.
 fn router(port: u16) -> Option<Result<(), String>> {
     let answer = || -> std::io::Result<String> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let mut stream = TcpStream::connect_timeout(&address, ANSWER_MAX)?;
         stream.set_read_timeout(Some(ANSWER_MAX))?;
-        stream.write_all(b"GET / HTTP/1.1\r\nHost: slipway-doctor.invalid\r\nConnection: close\r\n\r\n")?;
+        stream.write_all(b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n")?;
         let mut head = vec![0; 4096];
         let got = stream.read(&mut head)?;
         Ok(String::from_utf8_lossy(&head[..got]).to_ascii_lowercase())
