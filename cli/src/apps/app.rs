@@ -210,7 +210,7 @@ pub(crate) fn apps(context: &Context, args: &Apps) -> Result<()> {
         })
         .collect();
     if rows.is_empty() {
-        term::note("no apps yet; `slipway create NAME` creates one");
+        term::note("no apps yet, or none for which you have a role; `slipway create NAME` creates one");
     }
     term::table(&["NAME", "JOBS UP", "AGE"], &rows);
     Ok(())

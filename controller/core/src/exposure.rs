@@ -150,9 +150,10 @@ impl Guards {
         least_lost(earlier.map(|other| Admission::of(other, &self.visitors)), admission)
     }
 
-    /// Warnings of the routes that admit strangers to what another route guards. One that is `public` is meant to.
+    /// Warnings of the routes that admit strangers to what another route guards. One that is `public` is meant to. `app` is
+    /// absent for a preview, whose visitors cannot be set.
     #[must_use]
-    pub fn ways_around(&self, app: &str) -> Vec<String> {
+    pub fn ways_around(&self, app: Option<&str>) -> Vec<String> {
         let is_private = |route: &Route| Admission::of(route, &self.visitors).is_private();
         let guarded =
             Vec::from_iter(self.routes.iter().filter(|route| Audience::of_policy(&route.policy).is_private()));
@@ -169,8 +170,11 @@ impl Guards {
                 Audience { password_sha256: Some(_), .. } => ("a password", "password=on"),
                 Audience { .. } => ("a list of addresses", "allow=RANGES"),
             };
-            let remedy = if other.path == "/" || open.kind == RouteKind::Tcp {
+            let is_whole = other.path == "/" || open.kind == RouteKind::Tcp;
+            let remedy = if is_whole && let Some(app) = app {
                 format!("`slipway route visitors {setting} --app {app}` covers all routes")
+            } else if is_whole {
+                "give it a guard too with `slipway route update`".into()
             } else {
                 format!("give {}{} a route with the same guard", open.domain, other.path.trim_end_matches('/'))
             };

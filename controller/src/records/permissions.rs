@@ -85,7 +85,10 @@ fn lacking(by: &Principal, own: Role, role: Role, what: &str) -> ApiError {
     let Origin { ownership, credential, is_person, .. } = &by.origin;
     let Some(user) = &ownership.user else { return error };
     let scope = if role == Role::ClusterAdmin { "" } else { " --for APP" };
-    let grant = format!("an admin can add it with `slipway user grant {} --role {role}{scope}`", quoted(user));
+    let grant = format!(
+        "an admin can do this for you, or add the role with `slipway user grant {} --role {role}{scope}`",
+        quoted(user)
+    );
     if credential.is_none() || *is_person || ownership.role_max >= Some(role) {
         return error.hint(format!("`slipway user show` lists your roles, and {grant}"));
     }

@@ -159,7 +159,12 @@ fn no_file_import_or_old_release_leads_into_a_protected_private_app() {
         root.ok(command);
     }
     cli.write("compose.yaml", "name: spy\nservices: {web: {image: 'box:1', x-slipway: {links: [blog]}}}");
-    for command in ["compose up", "import -f other.tar --name spy", "previews on --fork blog --app other"] {
+    for command in [
+        "compose up",
+        "import -f other.tar --name spy",
+        "previews on --fork blog --app other",
+        "previews on --fork --app blog",
+    ] {
         has(&cli.fails(command), &["confirmation_required", "make blog less private"]);
         assert!(!cli.ok("apps").contains("spy"), "{command}");
     }

@@ -63,7 +63,7 @@ fn way_around_a_guard_is_named_unless_it_is_meant() {
         ("a +a/admin b", "b"),
         ("a +a/admin b +b/admin", ""),
     ] {
-        let found = guards(routes).ways_around("a");
+        let found = guards(routes).ways_around(Some("a"));
         assert_eq!(
             Vec::from_iter(found.iter().filter_map(|text| text.split(' ').next())).join(" "),
             expected,

@@ -156,17 +156,20 @@ impl Request<'_> {
         let new = previews::draft(self.controller, self.call, &app, change, "")?;
         let mut found = Finding::exposures(&self.controller.store, &app, of_previews(self.controller, &app, &new)?)?;
         if let (Some(source), Some(_)) = (&new.source, &change.source) {
-            found.extend(self.new_fork((app.name.as_str(), Some(&app)), source.as_str())?);
+            let forks = self.new_fork((app.name.as_str(), Some(&app)), source.as_str())?;
+            found.extend(forks.into_iter().map(|finding| finding.bound_to(&json(&new))));
         }
         Ok(found)
     }
 
-    /// The previews of another app get its guards, but their login admits the people of that app.
+    /// The previews of another app get its guards, but their login admits the people of that app. Any new fork of a protected
+    /// app counts, or turning previews off and on would drop their guard and their scrub command.
     pub(super) fn new_fork(self, (name, parent): (&str, Option<&App>), source: &str) -> Findings {
         let store = &self.controller.store;
         let source = self.controller.app(source)?.value;
         let earlier = parent.and_then(|parent| parent.previews.as_ref()?.source.as_ref());
-        if source.name.as_str() == name || earlier == Some(&source.id) {
+        let is_own = source.name.as_str() == name;
+        if earlier == Some(&source.id) {
             return Ok(Vec::new());
         }
         let originals = match types::compose::home_of(&source) {
@@ -175,13 +178,18 @@ impl Request<'_> {
         };
         let mut found = Vec::new();
         for app in &originals {
-            if audience::is_private(store, app)? {
+            if !is_own && audience::is_private(store, app)? {
                 found.extend(Finding::exposures(
                     store,
                     app,
                     vec![format!("the previews of {name}, which has its own users, get a copy of its data")],
                 )?);
             }
+        }
+        if found.is_empty()
+            && let Some(app) = protection::protected(store, &originals)?.first()
+        {
+            found = Finding::exposures(store, app, vec![format!("the previews of {name} get a copy of its data")])?;
         }
         Ok(found)
     }

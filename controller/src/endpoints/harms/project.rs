@@ -69,6 +69,9 @@ fn of_other_apps(controller: &Controller, call: &Call, cluster: &Cluster, servic
             Step::Set(Item::Previews(previews)) if let Some(source) = &previews.source => {
                 found.extend(request.new_fork((name, old), source.as_str())?);
             }
+            Step::Set(Item::Previews(previews)) if previews.fork && old.is_some() => {
+                found.extend(request.new_fork((name, old), name)?);
+            }
             _ => {}
         }
     }
@@ -144,7 +147,7 @@ pub(crate) fn describe(
         if before.is_none() && after.routes.iter().any(|route| !Admission::of(route, &after.visitors).is_private()) {
             public.push(service.change.service.clone());
         }
-        let warnings = after.ways_around(app.name.as_str()).into_iter().chain(after.closed(app.name.as_str()));
+        let warnings = after.ways_around(Some(app.name.as_str())).into_iter().chain(after.closed(app.name.as_str()));
         // Every released client prints the notes.
         service.change.notes.extend(exposes.iter().map(|opening| format!("warning: becomes less private: {opening}")));
         service.change.notes.extend(warnings.map(|warning| format!("warning: {warning}")));

@@ -33,7 +33,8 @@ pub(crate) fn get(controller: &Controller, call: &Call) -> Result<AppAudience, A
     let app = controller.app(call.param(0))?.value;
     let guards = audience::guards(store, &app)?;
     let mut shown = AppAudience { visitors: app.visitors.clone(), ..AppAudience::default() };
-    shown.warnings = guards.ways_around(app.name.as_str());
+    shown.warnings =
+        guards.ways_around(if audience::followed(&app).is_some() { None } else { Some(app.name.as_str()) });
     shown.warnings.extend(guards.closed(app.name.as_str()));
     add_routes(controller, &mut shown, "route", &guards)?;
     let is_private = audience::is_private(store, &app)?;
