@@ -103,8 +103,8 @@ fn update(controller: &Controller, row: &Row<Standby>, standby: Option<&Standby>
 }
 
 fn is_moving(store: &StoreClient, standby: &Standby) -> Result<bool, ApiError> {
-    Ok(volume_moves::of_volume(store, &standby.app, &standby.volumes[0])?
-        .is_some_and(|row| row.value.phase.is_in_transit()))
+    let Some(first) = standby.volumes.first() else { return Ok(false) };
+    Ok(volume_moves::of_volume(store, &standby.app, first)?.is_some_and(|row| row.value.phase.is_in_transit()))
 }
 
 /// Promote the standbys whose source has failed, within the loss that was accepted.

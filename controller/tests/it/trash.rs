@@ -430,13 +430,6 @@ fn standby_that_has_lost_all_volumes_is_removed_and_ends_no_controller() {
     let world = &World::new();
     let app = world.app("blog").id;
     let standby = json!({ "id": "s", "app": app, "volumes": [], "from": crate::host::HOST, "to": null, "epoch": 1 });
-    // A second host lets the controller place it.
-    let mut other = HOSTS.get(&world.store, &[crate::host::HOST]).unwrap().unwrap().value;
-    other.id = "h2".parse().unwrap();
-    HOSTS.put(&world.store, &["h2"], &other, None).unwrap();
-    let mut presence = PRESENCE.get(&world.store, &[crate::host::HOST]).unwrap().unwrap().value;
-    presence.host = other.id;
-    PRESENCE.put(&world.store, &["h2"], &presence, None).unwrap();
     STANDBYS.put(&world.store, &[app.as_str(), "s"], &serde_json::from_value(standby).unwrap(), None).unwrap();
     let is_removed = || STANDBYS.get(&world.store, &[app.as_str(), "s"]).unwrap().is_none().then_some(());
     wait_until("its removal", LIMIT, is_removed);
