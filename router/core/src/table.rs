@@ -53,6 +53,19 @@ impl Entry {
     pub(crate) fn prefix(&self) -> &str {
         self.route().path.trim_end_matches('/')
     }
+
+    /// Whether it has a guard of its own, and an app may take `path` for its path. Express ignores the case, and Rails an extension.
+    fn guards(&self, path: &[u8]) -> bool {
+        let policy = &self.route().policy;
+        let has_guard =
+            policy.login || policy.password_sha256.is_some() || !policy.allow.is_empty() || !policy.deny.is_empty();
+        if !has_guard || policy.public {
+            return false;
+        }
+        let Some(prefix) = normal(self.prefix()) else { return false };
+        let Some((start, rest)) = path.split_at_checked(prefix.len()) else { return false };
+        start.eq_ignore_ascii_case(&prefix) && matches!(rest, [] | [b'/' | b'.', ..])
+    }
 }
 
 impl Table {
@@ -137,8 +150,11 @@ impl Table {
             let path = normal(path)?;
             let found =
                 entries.iter().find(|entry| normal(entry.prefix()).is_some_and(|prefix| covers(&prefix, &path)));
-            if found.is_some() {
-                return found;
+            if let Some(found) = found {
+                let mut longer = entries.iter().take_while(|entry| entry.prefix().len() > found.prefix().len());
+                let guarded =
+                    longer.find(|entry| entry.route().service == found.route().service && entry.guards(&path));
+                return Some(guarded.unwrap_or(found));
             }
         }
         None

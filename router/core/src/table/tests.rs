@@ -89,3 +89,16 @@ fn find_knows_a_path_in_every_spelling() {
         .for_each(|path| check(&table, "h", path, None));
     ["/login%", "/%+login", "/.login"].iter().for_each(|path| check(&table, "h", path, Some("root")));
 }
+
+#[test]
+fn guarded_path_covers_other_cases_and_extensions_that_lead_to_its_service() {
+    let mut table = table(&[("root", "h", "/", "web"), ("open", "h", "/docs/", "web")]);
+    for (id, service) in [("admin", "web"), ("tool", "other")] {
+        let mut guarded = route(id, "h", &alloc::format!("/{id}/"), service).route.clone();
+        guarded.policy.login = true;
+        table.put(Arc::new(Guard::new(guarded)));
+    }
+    let id = |path| table.find("h", path).unwrap().route().id.as_str();
+    assert_eq!(["/Admin/users", "/ADMIN", "/%41dmin", "/admin.json"].map(id), ["admin"; 4]);
+    assert_eq!(["/administer", "/adm", "/Docs", "/Tool"].map(id), ["root"; 4]);
+}
