@@ -79,6 +79,13 @@ pub(crate) fn summary(grant: &Grant, expires_at: Option<&str>, apps: &[App]) -> 
     format!("role {} for {}; {expiry}", grant.role, scope(grant, apps))
 }
 
+/// Warn that a role which sounds harmless also opens the app's pages.
+pub(crate) fn note_login(role: Option<Role>) {
+    if let Some(role @ (Role::AppRead | Role::AppPreview)) = role {
+        term::note(&format!("{role} also passes an app's login, in production too; the app can check X-Slipway-Role"));
+    }
+}
+
 /// The note on a new token or key that does not outlast its creator.
 pub(crate) fn note_owner(ownership: &Ownership) {
     if let Some(max) = ownership.role_max {

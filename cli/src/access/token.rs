@@ -139,6 +139,9 @@ fn create(context: &Context, request: &NewToken) -> Result<()> {
     term::out(&made.secret);
     term::note("store the secret above: it is not shown again");
     grant::note_owner(&made.token.ownership);
+    if !made.token.grant.is_metrics() {
+        grant::note_login(Some(made.token.grant.role));
+    }
     if made.token.grant.is_metrics() {
         term::note("next, give it to Prometheus as the bearer token for /metrics on this cluster's API");
     } else if let Some((address, pin)) = place {

@@ -273,6 +273,7 @@ fn invite(context: &Context, mut new: NewUser) -> Result<()> {
     }
     let user = &invitation.user;
     term::note(&format!("Invited {}: {}", user.name, roles(user)));
+    super::grant::note_login(new.role);
     term::out(&invitation.url.0);
     term::note(&format!("send them this link, which works once until {}", invitation.expires_at));
     term::note("they open it in a browser, or give it to `slipway login`, which also sets up the CLI and git");
@@ -302,5 +303,6 @@ fn set_role(context: &Context, name: &str, role: Option<Role>, scopes: Scopes) -
         return term::json(&user);
     }
     term::out(&term::field(&format!("{} has {}{limit}", user.name, roles(&user))));
+    super::grant::note_login(role);
     Ok(())
 }

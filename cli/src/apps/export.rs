@@ -203,6 +203,7 @@ fn tell_what_is_not_in_it(controller: &Client, contents: &Contents) -> Result<()
     let resources = controller.call(&endpoints::RESOURCES, &id, &())?;
     if !resources.is_empty() {
         term::note(&format!("without its {} resources: `slipway resource add` creates new ones", resources.len()));
+        term::note("variables that are exported with their values still lead to these resources");
     }
     Ok(())
 }

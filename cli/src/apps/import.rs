@@ -26,6 +26,7 @@ use crate::routes::route::audience;
 use crate::support::context::Context;
 use crate::support::term::{self, Format};
 
+mod databases;
 mod files;
 mod foreign;
 mod platforms;
@@ -93,6 +94,7 @@ pub(crate) fn import(context: &Context, args: &Import) -> Result<()> {
     if !contents.app.visitors.is_default() || contents.routes.iter().any(|route| route.policy.needs_visitors_format()) {
         endpoints::require_guards(&controller.call(&endpoints::STATUS, &[], &())?.data)?;
     }
+    let withheld = databases::separate(context, &controller, &mut contents)?;
     warn_of_architecture(&controller, &mut contents, &name);
     let (new, notes) = request::build(&contents, &name, &front.domain, artifacts(&controller, &contents)?);
     let imported = submit::submit(&controller, &new)?;
@@ -102,7 +104,7 @@ pub(crate) fn import(context: &Context, args: &Import) -> Result<()> {
     if let Some(deployment) = &imported.deployment {
         follow(&controller, &app, deployment, new.scale.as_ref())?;
     } else if new.release.is_some() {
-        explain_missing_values(&contents, &name);
+        explain_missing_values(&contents, &name, &withheld);
     }
     let app = controller.call(&endpoints::APP, &[app.id.as_str()], &())?;
     let took = term::duration(os::clock::now().since(start));
@@ -224,10 +226,22 @@ fn follow(controller: &Client, app: &App, deployment: &DeploymentId, scale: Opti
 }
 
 /// Print the commands that start an app whose export has hidden variables.
-fn explain_missing_values(contents: &Contents, name: &AppName) {
-    let names = Vec::from_iter(contents.hidden());
-    term::note(&format!("nothing runs yet: the file has no values for {}", names.join(", ")));
-    term::note(&format!("next: slipway env set --app {name} {}=...", names.join("=... ")));
+fn explain_missing_values(contents: &Contents, name: &AppName, databases: &[databases::Withheld]) {
+    let mut names = Vec::from_iter(contents.hidden());
+    names.retain(|name| databases.iter().all(|database| !database.resource.env.contains_key(name)));
+    for databases::Withheld { kind, resource } in databases {
+        term::note(&format!("nothing runs yet: the copy has no {kind} database"));
+        term::note(&format!("next: slipway resource add {kind} --app {name}"));
+        term::note(&format!(
+            "or, to share that of {}: slipway resource attach {:.8} --app {name}",
+            contents.app.name,
+            resource.id.as_str()
+        ));
+    }
+    if !names.is_empty() {
+        term::note(&format!("nothing runs yet: the file has no values for {}", names.join(", ")));
+        term::note(&format!("next: slipway env set --app {name} {}=...", names.join("=... ")));
+    }
     let running = contents.processes.iter().filter(|(_, count)| **count > 0);
     let counts: Vec<String> = running.map(|(kind, count)| format!("{kind}={count}")).collect();
     if !counts.is_empty() {

@@ -166,7 +166,7 @@ pub(crate) fn resource(context: &Context, args: Resources) -> Result<()> {
             let found = find(&controller, &app, &providers, &resource)?;
             change(context, &controller, &app, &found, ResourceAction::Rotate, Purge::default())?;
             term::note(
-                "the old credentials are revoked; after a rollback to an earlier release, run `slipway resource attach` again",
+                "the old credentials are revoked; a rollback keeps the new ones if they are in a URL, and warns otherwise",
             );
             Ok(())
         }

@@ -92,6 +92,9 @@ pub(crate) fn addresses(controller: &Controller) -> Result<Vec<Address>, ApiErro
     let store = &controller.store;
     let current = format!(".{}", controller.domain()?);
     let chosen = controller.setting(SIGN_IN_SETTING)?;
+    let is_behind_proxy = api::router::PROXIES
+        .get(store, &[api::router::TIMEOUTS_ROW])?
+        .is_some_and(|row| !row.value.trusted_proxies.is_empty());
     let mut all = Vec::new();
     for mut route in routes::of_app(store, &app(store)?)? {
         if !route.owns_domain() || route.domain.starts_with('*') {
@@ -110,7 +113,7 @@ pub(crate) fn addresses(controller: &Controller) -> Result<Vec<Address>, ApiErro
         let rank = (
             !is_chosen,
             !has_certificate,
-            lacks_certificate,
+            if is_behind_proxy { is_localhost(&route.domain) } else { lacks_certificate },
             route.domain != chosen,
             !route.domain.ends_with(&current),
         );

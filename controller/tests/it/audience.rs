@@ -130,6 +130,10 @@ fn file_removes_only_the_guards_that_it_has_named_and_says_so() {
     assert_eq!(open(), [false; 3]);
     cli.ok("route visitors password=on --app crm-web");
     write("routes: [{domain: admin.example.com}, {domain: www.example.com}]");
+    has(&cli.ok("compose up"), &["keeps its login"]);
+    assert_eq!(cli.json("route visitors --app crm-web")["visitors"]["login"], true);
+    cli.ok("compose up --dry-run --exit-code");
+    write("visitors: {login: false}, routes: [{domain: admin.example.com}, {domain: www.example.com}]");
     has(&cli.ok("compose up"), &["becomes less private: it needs no login"]);
     assert_eq!(router.request("www.example.com", "/", &[]).status, 401, "the file has never named the password");
 }
@@ -254,4 +258,19 @@ fn certificate_of_the_route_for_all_hosts_counts_for_the_names_that_it_covers() 
     cli.ok("route add '*' -c both.pem --app other");
     cli.ok("route add www.example.com --app blog");
     has(&cli.ok("route visitors login=on --app blog"), &["and www.example.com has no certificate"]);
+}
+
+#[test]
+fn imported_copy_does_not_share_a_database_unnoticed() {
+    let (cluster, _router, admin) = start();
+    let (world, cli) = (&cluster.world, blog(&admin));
+    controller::install_providers(&world.store).unwrap();
+    let new = endpoints::NewResource { apps: vec!["blog".into()], ..Default::default() };
+    let redis = world.client.call(&endpoints::RESOURCE_CREATE, &["redis"], &new).unwrap();
+    cli.ok(&format!("env set REDIS_URL={}", redis.env["REDIS_URL"]));
+    let file = cli.dir.join("blog.tar").display().to_string();
+    cli.ok(&format!("export --with-secrets -f {file}"));
+    has(&admin.ok(&format!("import -f {file} --name own")), &["slipway resource add redis --app own"]);
+    assert!(world.jobs("own").is_empty());
+    has(&world.cli().ok(&format!("import -f {file} --name shared")), &["warning: the copy will write to redis-"]);
 }

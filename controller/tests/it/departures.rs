@@ -158,6 +158,9 @@ fn invitation_to_a_page_on_localhost_has_a_warning() {
     world.cli().ok("domain set slipway.localhost");
     crate::sessions::install(world);
     has(&send(&world.client, "POST /users", &json!({ "name": "kim" })).unwrap(), &["opens only on a host"]);
+    world.cli().ok("domain set corp.example");
+    world.cli().ok("route proxies --trust 192.0.2.1");
+    has(&send(&world.client, "POST /users", &json!({ "name": "kim" })).unwrap(), &["https://dashboard.corp.example/"]);
 }
 
 #[test]

@@ -164,6 +164,7 @@ fn no_file_import_or_old_release_leads_into_a_protected_private_app() {
         "import -f other.tar --name spy",
         "previews on --fork blog --app other",
         "previews on --fork --app blog",
+        "previews on --inherit KEY --app blog",
     ] {
         has(&cli.fails(command), &["confirmation_required", "make blog less private"]);
         assert!(!cli.ok("apps").contains("spy"), "{command}");

@@ -267,6 +267,16 @@ impl ServicePlan {
             }
         }
         for (key, item) in actual.into_iter().filter(|(key, item)| before.has(key) && !is_reset(item)) {
+            // A reverted commit must not publish an app. The setup password of a ready-made app does end with its line.
+            if let Item::Audience(part) = item
+                && part.password_sha256.is_none()
+            {
+                let guard = guards::name(part);
+                self.change.notes.push(format!(
+                    "keeps its {guard}, which the file no longer names; `false` or `[]` in `visitors` removes a guard"
+                ));
+                continue;
+            }
             if let Item::Route(route) = item
                 && !guards::of_commands(item, &before).is_empty()
             {

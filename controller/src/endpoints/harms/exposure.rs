@@ -46,6 +46,13 @@ pub(super) fn of_previews(controller: &Controller, app: &App, new: &PreviewSetti
             found.push("the data of new previews is not scrubbed".to_owned());
         }
     }
+    if !protection::protected(&controller.store, std::slice::from_ref(app))?.is_empty() {
+        let old = app.previews.as_deref().cloned().unwrap_or_default();
+        if new.source.is_some() && !new.scrub.is_empty() && new.scrub != old.scrub {
+            found.push(format!("the role app-preview gets the data that this command leaves: {}", new.scrub));
+        }
+        found.extend(new.inherit.difference(&old.inherit).map(|name| format!("previews get the variable {name}")));
+    }
     found.dedup();
     Ok(found)
 }
