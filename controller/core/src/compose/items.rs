@@ -273,7 +273,7 @@ impl ServicePlan {
             {
                 let guard = guards::name(part);
                 self.change.notes.push(format!(
-                    "keeps its {guard}, which the file no longer names; `false` or `[]` in `visitors` removes a guard"
+                    "warning: keeps its {guard}, which the file no longer names; `false` or `[]` in `visitors` removes a guard"
                 ));
                 continue;
             }
