@@ -11,7 +11,6 @@ use types::app::App;
 use types::{ApiError, AppId, Fault};
 
 use crate::records::apps::system;
-use crate::records::change::wording::quoted;
 use crate::records::index::Lookup;
 use crate::records::lookup::{find_app_by_id, no_such_app};
 use crate::records::state::Controller;
@@ -83,12 +82,12 @@ fn lacking(by: &Principal, own: Role, role: Role, what: &str) -> ApiError {
         return error.hint("that role changes only the previews that it creates, with `slipway deploy . --preview BRANCH`; name one with --app");
     }
     let Origin { ownership, credential, is_person, .. } = &by.origin;
-    let Some(user) = &ownership.user else { return error };
-    let scope = if role == Role::ClusterAdmin { "" } else { " --for APP" };
-    let grant = format!(
-        "an admin can do this for you, or add the role with `slipway user grant {} --role {role}{scope}`",
-        quoted(user)
-    );
+    if ownership.user.is_none() {
+        return error;
+    }
+    let scope = if role == Role::ClusterAdmin { "" } else { " and --for APP" };
+    let grant =
+        format!("an admin can do this for you, or add the role with `slipway user grant NAME --role ROLE`{scope}");
     if credential.is_none() || *is_person || ownership.role_max >= Some(role) {
         return error.hint(format!("`slipway user show` lists your roles, and {grant}"));
     }

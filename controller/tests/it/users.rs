@@ -172,9 +172,9 @@ fn traces_stay_while_their_app_can_come_back() {
         world.app_id(name)
     });
     world.client.call(&endpoints::APP_DELETE, &["trashed"], &()).unwrap();
-    world.purge("purged");
     let apps = |world: &World| api::users::TRACES.select(&world.store, |row| row.value.app).unwrap();
     assert_eq!(apps(&world).len(), 3);
+    world.purge("purged");
     world.stop(0);
     let _controller = world.spawn_in("h1-00000000-c1", Some(1));
     world.run_loop(controller::Loop::Garbage);
