@@ -14,7 +14,7 @@ pub use types::code::{META_COMMIT, META_DECLARED_CHECKS, META_IMAGE};
 use types::job::{CheckKind, HealthCheck, Resources};
 use types::listening::ranked_ports;
 use types::process::{Overrides, normal_path, volume_name};
-use types::provider::Resource;
+use types::provider::{Resource, with_new_login};
 use types::{ApiError, Fault, ProcessType};
 
 use api::controller::NewRelease;
@@ -116,24 +116,24 @@ pub fn lost_resources<'a>(resources: &'a [Resource], from: &'a Map, to: &'a Map)
 }
 
 /// The variables `to` of an earlier release, with the credentials that a rotation has replaced since. A resource was rotated if one of
-/// its URLs differs only before its `@`. Other variables with that URL follow.
+/// its URLs differs only before its `@`. Other variables with that URL or its login follow.
 fn with_current_credentials(resources: &[Resource], to: &Map) -> Map {
     let server = |url: &str| url.rsplit_once('@').map(|(_, server)| server.to_owned());
     let mut env = to.clone();
     for resource in resources {
-        let mut is_rotated = false;
-        for (name, new) in &resource.env {
-            if let Some(old) = to.get(name)
-                && old != new
-                && server(new).is_some()
-                && server(old) == server(new)
-            {
-                is_rotated = true;
-                env.values_mut().filter(|value| *value == old).for_each(|value| value.clone_from(new));
-            }
+        let mut old = to.clone();
+        old.retain(|name, _| resource.env.contains_key(name));
+        let is_rotated = old.iter().any(|(name, url)| {
+            let new = &resource.env[name];
+            url != new && server(new).is_some() && server(url) == server(new)
+        });
+        if !is_rotated {
+            continue;
         }
-        if is_rotated {
-            env.extend(resource.env.clone().into_iter().filter(|(name, _)| to.contains_key(name)));
+        for (name, value) in &mut env {
+            if let Some(new) = resource.env.get(name).cloned().or_else(|| with_new_login(&old, &resource.env, value)) {
+                *value = new;
+            }
         }
     }
     env

@@ -166,11 +166,12 @@ fn promotion_leaves_commands_that_were_set_by_hand() {
 
 #[test]
 fn rollback_keeps_rotated_credentials_but_returns_to_another_database() {
-    let env = |login: &str, host: &str| json!({ "URL": format!("pg://{login}:x@{host}/app"), "USER": login });
+    let env = |login: &str, host: &str| json!({ "DATABASE_URL": format!("pg://{login}:x@{host}/app"), "USER": login });
     let resources = [from(json!({ "id": "r", "provider": "p", "env": env("u2", "one") }))];
     let with_alias = |login: &str| {
         let mut all: Map = from(env(login, "one"));
-        all.insert("ALIAS".into(), all["URL"].clone());
+        all.insert("ALIAS".into(), all["DATABASE_URL"].clone());
+        all.insert("CACHE_DATABASE_URL".into(), format!("pg://{login}:x@one/cache"));
         all
     };
     assert_eq!(with_current_credentials(&resources, &with_alias("u1")), with_alias("u2"));
