@@ -112,6 +112,7 @@ impl Request<'_> {
             Risk::Undelete => self.undelete(&body.read()?),
             Risk::ResourceRecord => self.resource_record(&body.read()?),
             Risk::ResourceRemoval => self.resource_removal(self.call),
+            Risk::Attach => self.attach(self.call),
             Risk::Detach => self.detach(self.call),
             Risk::ResourceOperation => self.resource_operation(&body.read()?),
             Risk::Datastore => self.datastore(&body.read()?),

@@ -34,6 +34,28 @@ fn refused_detach_leaves_the_app_its_database() {
 }
 
 #[test]
+fn database_of_a_protected_app_is_not_shared_by_a_token_alone() {
+    let world = &people::world(&["shop", "tools"]);
+    send(&world.client, "POST /providers", &json!({ "name": "pg", "url": "http://shop-web.internal/databases" }))
+        .unwrap();
+    let resource = json!({ "external_id": "db1", "env": { "DATABASE_URL": "postgres://db1" }, "apps": ["shop"] });
+    send(&world.client, "PUT /providers/pg/resources/r1", &resource).unwrap();
+    let root = world.cli();
+    root.ok("apps protect shop");
+    root.ok("user strict on");
+    let admin = world.cli_as(Role::AppAdmin, &["shop", "tools"]).app("tools");
+    let program = outside(world.dir.path(), &token(world, "program", Role::AppAdmin, &["shop", "tools"]));
+    has(&admin.fails("resource attach r1"), &["confirmation_required", "make shop less private: tools gets the pg"]);
+    let refusal = send(&program, "PUT /providers/pg/resources/r1/apps/tools", &Value::Null).unwrap_err();
+    assert_eq!(refusal.fault(), Fault::ConfirmationRequired);
+    assert_eq!([admin.json("resource"), admin.json("releases")], [json!([]), json!([])]);
+
+    root.ok("user strict off");
+    has(&admin.ok("resource attach r1"), &["make shop less private"]);
+    has(&admin.ok("env"), &["DATABASE_URL"]);
+}
+
+#[test]
 fn strict_cluster_also_protects_history_privacy_the_last_admin_and_the_page_that_confirms() {
     let world = &people::world(&["blog"]);
     let kim = join(world, "kim", Role::ClusterAdmin, &[]).browser;

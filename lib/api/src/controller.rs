@@ -532,7 +532,7 @@ endpoints! {
     DATASTORE_LOG: get "/providers/:provider/resources/:resource/datastore/log" ["follow" "lines: integer" "process_type" "job_id" "stream_types" "since" "until" "grep" "after" "before"], Needs::Some(Role::AppDeploy), () => Lines<LogMessage>, READS;
     /// Attach a resource to another app.
     RESOURCE_ATTACH: put "/providers/:provider/resources/:resource/apps/:app", Needs::Some(Role::AppAdmin), () => Resource,
-        changes("attached a resource to {app}");
+        risks(Risk::Attach, "attached a resource to {app}");
     /// Detach a resource from an app. The resource remains, even if no app uses it.
     RESOURCE_DETACH: delete "/providers/:provider/resources/:resource/apps/:app", Needs::Some(Role::AppAdmin), () => Resource,
         risks(Risk::Detach, "detached a resource from {app}");

@@ -235,7 +235,8 @@ impl Request<'_> {
         match new.action {
             ResourceAction::Remove => self.resource_removal(&call),
             ResourceAction::Detach => self.detach(&call),
-            ResourceAction::Add | ResourceAction::Attach | ResourceAction::Rotate => Ok(Vec::new()),
+            ResourceAction::Attach => self.attach(&call),
+            ResourceAction::Add | ResourceAction::Rotate => Ok(Vec::new()),
         }
     }
 

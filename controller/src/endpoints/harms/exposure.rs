@@ -4,6 +4,7 @@ use api::controller::{NewRelease, NewRoute, PreviewSettingsChange};
 use api::objects::ROUTES;
 use api::router::VISITORS;
 use controller_core::exposure::Guards;
+use rpc_server::serve::Call;
 use types::access::Role;
 use types::app::{App, Release};
 use types::audience::{Admission, AudienceSettings};
@@ -21,7 +22,7 @@ use crate::records::change::json;
 use crate::records::harms::Finding;
 use crate::records::routes::ports::{check_role, host_ports};
 use crate::records::state::Controller;
-use crate::records::{audience, credentials, flynn, protection};
+use crate::records::{audience, credentials, flynn, permissions, protection};
 
 /// The host ports that a release adds to a private app.
 pub(super) fn new_host_ports(controller: &Controller, app: &App, release: &Release) -> Result<Vec<String>, ApiError> {
@@ -131,6 +132,28 @@ impl Request<'_> {
                     &target,
                     vec![format!("the jobs of {from} reach it without its guard")],
                 )?);
+            }
+        }
+        Ok(found)
+    }
+
+    /// `call` has the provider, the resource and the app as its parameters. The services of one environment share their data.
+    pub(super) fn attach(self, call: &Call) -> Findings {
+        let store = &self.controller.store;
+        let resource = changes::resources::find(self.controller, call)?.1.value;
+        changes::resources::check_all(self.controller, call.by(), &resource)?;
+        let target = self.controller.app(call.param(2))?.value;
+        permissions::check(call.by(), Role::AppAdmin, &target, call.param(2))?;
+        if resource.apps.contains(&target.id) {
+            return Ok(Vec::new());
+        }
+        let environment = protection::environment(store, &target)?;
+        let opening = format!("{} gets {}", target.name, super::data::resource_name(self.controller, &resource)?);
+        let mut found = Vec::new();
+        for user in protection::find(store, &resource.apps)? {
+            let is_sibling = environment.iter().any(|app| app.id == user.id);
+            if !is_sibling && (protection::is_protected(store, &user)? || audience::is_private(store, &user)?) {
+                found.extend(Finding::exposures(store, &user, vec![opening.clone()])?);
             }
         }
         Ok(found)

@@ -76,9 +76,11 @@ pub enum Risk {
     ResourceRecord,
     /// A resource is deleted.
     ResourceRemoval,
+    /// A further app gets a resource.
+    Attach,
     /// An app loses a resource.
     Detach,
-    /// Either of those two.
+    /// One of those three.
     ResourceOperation,
     /// A datastore loses data or backups.
     Datastore,
