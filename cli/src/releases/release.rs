@@ -166,8 +166,8 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
     {
         let pending = controller.call(&endpoints::RELEASE, &[last.new_release.as_str()], &())?;
         let is_repeated = match &args.release {
-            Some(wanted) => find(&app, &releases, wanted)?.id == pending.id,
-            None => pending.version <= current.version,
+            Some(wanted) => find(&app, &releases, wanted)?.original_version() == pending.original_version(),
+            None => pending.original_version() <= current.original_version(),
         };
         if is_repeated {
             return follow_pending(context, &controller, &app, &pending, &args.options);
@@ -186,32 +186,26 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
         let text = format!("v{} is the current release already", current.version);
         return Err(Fault::Conflict.error(text).hint("`slipway restart` replaces its jobs").into());
     }
-    let options = args.options.with(&args.care);
-    // The list of releases has no values.
-    let whole = controller.call(&endpoints::RELEASE, &[target.id.as_str()], &())?;
-    let resources = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?;
-    let renewed = next_release::renewed(&app, &resources, &current.env, &whole)
-        .map(|new| NewRelease { how: options.how(), ..new });
     if args.options.dry_run {
-        let deploy = if renewed.is_some() { String::new() } else { target.id.to_string() };
-        return plan::show(context, &controller, &app, &NewPlan { deploy, release: renewed, ..NewPlan::default() });
+        let new = NewPlan { deploy: target.id.to_string(), ..NewPlan::default() };
+        return plan::show(context, &controller, &app, &new);
     }
     term::step(&format!("Rolling back {} from v{} to v{}", app.name, current.version, target.version));
-    note_variables(&resources, &current.env, renewed.as_ref().map_or(&whole.env, |new| &new.env));
-    if let Some(new) = renewed {
-        term::note(&format!(
-            "credentials were rotated after v{}, so a copy of it gets the current ones",
-            target.version
-        ));
-        let release = controller.clone().repeating().call(&endpoints::RELEASE_CREATE, &[], &new)?;
-        made(context, &controller, &app, &release, &options)?;
-        hold::note_rollback(&controller, &app);
-        return Ok(());
-    }
+    let resources = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?;
+    let options = args.options.with(&args.care);
     let request = NewDeployment { id: target.id.to_string(), deployment: os::entropy::uuid(), how: options.how() };
     let start = os::clock::now();
     let deployment = controller.clone().repeating().call(&endpoints::DEPLOY, &[app.id.as_str()], &request)?;
-    end(context, &controller, &app, target, deployment, &options, start)?;
+    // The list of releases has no values.
+    let deployed = controller.call(&endpoints::RELEASE, &[deployment.new_release.as_str()], &())?;
+    note_variables(&resources, &current.env, &deployed.env);
+    if deployed.id != target.id {
+        term::note(&format!(
+            "credentials were rotated after v{}, so v{} is a copy of it with the current ones",
+            target.version, deployed.version
+        ));
+    }
+    end(context, &controller, &app, &deployed, deployment, &options, start)?;
     hold::note_rollback(&controller, &app);
     Ok(())
 }

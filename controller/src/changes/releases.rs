@@ -35,6 +35,7 @@ pub(crate) fn deploy_env(
         processes: opened.map(|opened| opened.processes).unwrap_or_default(),
         version: releases::next_version(&controller.store, app)?,
         description,
+        copy_of: None,
         created_by: by.to_owned(),
         created_at: Some(now_text()),
     };

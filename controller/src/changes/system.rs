@@ -312,6 +312,7 @@ fn new_release(store: &StoreClient, app: &App, wanted: &SystemApp) -> Result<(Re
         processes: wanted.processes.clone(),
         version: releases::next_version(store, app)?,
         description: wanted.description.clone(),
+        copy_of: None,
         created_by: String::new(),
         created_at: Some(now_text()),
     };

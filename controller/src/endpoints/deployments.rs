@@ -54,8 +54,14 @@ pub(crate) fn create(controller: &Controller, call: &Call, new: &NewDeployment) 
         }
         let release = controller.release_of(&app, &new.id)?.value;
         changes::shared_volumes::check_start(controller, call.by(), &app, &release)?;
-        // A release of a time before names were claimed.
-        let change = services::claim(&controller.store, Change::new(), &app, services::of_release(&app, &release))?;
+        let (change, release) = match super::releases::renewed(controller, call, &app, &release, &new.how)? {
+            Some(copy) => (copy.change, copy.release),
+            None => {
+                // A release of a time before names were claimed.
+                let names = services::of_release(&app, &release);
+                (services::claim(&controller.store, Change::new(), &app, names)?, release)
+            }
+        };
         changes::deployments::begin(
             controller,
             change,

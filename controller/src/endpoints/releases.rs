@@ -6,7 +6,7 @@ pub(crate) mod plans;
 pub(crate) mod promotion;
 pub(crate) mod stack;
 
-use api::controller::{Deleted, NewRelease, ReleaseChoice};
+use api::controller::{Deleted, HowToDeploy, NewRelease, ReleaseChoice};
 use api::objects::{ACTIVE_DEPLOYMENTS, APP_RELEASES, APPS, ARTIFACTS, FORMATIONS, RELEASES};
 use api::releases::Reader;
 use controller_core::validate;
@@ -29,7 +29,7 @@ use crate::records::jobs::tasks;
 use crate::records::lookup::{deployment_under_way, find_app_by_id};
 use crate::records::routes::ports;
 use crate::records::state::Controller;
-use crate::records::{flynn, permissions, releases, secrets};
+use crate::records::{flynn, permissions, releases, resources, secrets};
 
 /// A validated release that is not stored yet, with the change that stores it.
 pub(crate) struct Draft {
@@ -45,12 +45,40 @@ pub(crate) fn draft(controller: &Controller, call: &Call, new: &NewRelease, id: 
     draft_from(controller, call, new, id, Origin::Client)
 }
 
+/// The release that takes the place of an earlier one whose credentials a rotation has replaced since.
+pub(crate) fn renewed(
+    controller: &Controller,
+    call: &Call,
+    app: &App,
+    earlier: &Release,
+    how: &HowToDeploy,
+) -> Result<Option<Draft>, ApiError> {
+    let Some(current) = &app.release else { return Ok(None) };
+    let current = controller.release(current.as_str())?.value;
+    let rows = resources::of_app(&controller.store, &app.id)?;
+    if earlier.version >= current.version || rows.is_empty() {
+        return Ok(None);
+    }
+    let opened = rows.into_iter().map(|row| secrets::open_resource(controller, row.value));
+    let opened = opened.collect::<Result<Vec<_>, _>>()?;
+    let current = secrets::open(controller, current)?;
+    let target = secrets::open(controller, earlier.clone())?;
+    let Some(copy) = appspec::next_release::renewed(app, &opened, &current.env, &target) else { return Ok(None) };
+    // The copy of a value that is lost would get the current one.
+    secrets::check(controller, earlier)?;
+    let id = ReleaseId::parse(&copy.id).expect("a UUID is an id");
+    let copy = NewRelease { how: how.clone(), ..copy };
+    draft_from(controller, call, &copy, &id, Origin::Rollback(earlier.original_version())).map(Some)
+}
+
 /// The source of a new release.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin {
     Client,
     /// An exported app, which must run as it did.
     Import,
+    /// The release with this number, which must run as it did too.
+    Rollback(u64),
 }
 
 fn draft_from(
@@ -76,6 +104,7 @@ fn draft_from(
         processes: new.processes.clone(),
         version: releases::next_version(&controller.store, &app)?,
         description: new.description.clone(),
+        copy_of: None,
         created_by: call.by().name.clone(),
         created_at: Some(now_text()),
     };
@@ -94,6 +123,7 @@ fn draft_from(
             release.processes.values_mut().for_each(|spec| spec.initial_count = None)
         }
         Origin::Import => {}
+        Origin::Rollback(version) => release.copy_of = Some(version),
     }
     if !new.deploy && !new.how.scale.is_empty() {
         return Err(ApiError::invalid("scale", "needs deploy: counts belong to a deployment"));

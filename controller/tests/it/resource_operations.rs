@@ -18,7 +18,9 @@ use types::resource_operation::{OperationPhase, ResourceAction, ResourceOperatio
 use types::{ApiError, Code, Fault};
 
 use crate::host::PROVIDER;
+use crate::people::send;
 use crate::permissions::{outside, token};
+use crate::world::cli::has;
 use crate::world::{LIMIT, World, map, refusal};
 
 const CREATE: Endpoint<Value, Value> = Endpoint::post("/databases");
@@ -203,6 +205,56 @@ fn app_admin_adds_rotates_and_removes_with_an_audit_trail() {
         format!("resource_deletion {}", added.resource),
     ];
     assert!(expected.iter().all(|entry| changed.contains(&entry)), "{changed:?}");
+}
+
+#[test]
+fn rollback_through_every_door_keeps_the_credentials_that_work() {
+    let world = World::new();
+    let _provider = Provider::start(&world);
+    world.blog(1);
+    let cli = world.cli().app("blog");
+    let url = || current(&world, "blog").env["DATABASE_URL"].clone();
+    cli.ok("env set DATABASE_URL=db://old:x@server/app COLOUR=red");
+    let earlier = current(&world, "blog");
+    let resource = json!({ "external_id": "db1", "env": { "DATABASE_URL": "db://new:y@server/app" }, "apps": [] });
+    send(&world.client, "PUT /providers/db/resources/r1", &resource).unwrap();
+    cli.ok("env unset DATABASE_URL COLOUR");
+    cli.ok("resource attach r1");
+
+    let plan = cli.ok(&format!("rollback v{} --dry-run", earlier.version));
+    assert!(plan.contains("COLOUR") && !plan.contains("DATABASE_URL"), "{plan}");
+    let request =
+        endpoints::NewDeployment { id: earlier.id.to_string(), deployment: os::entropy::uuid(), ..Default::default() };
+    let deployment = world.client.call(&endpoints::DEPLOY, &["blog"], &request).unwrap();
+    assert_eq!(world.client.call(&endpoints::DEPLOY, &["blog"], &request).unwrap().new_release, deployment.new_release);
+    wait_until("the rollback ends", LIMIT, || {
+        let now = world.client.call(&endpoints::DEPLOYMENT, &[deployment.id.as_str()], &()).unwrap();
+        now.status.is_final().then_some(())
+    });
+    assert_eq!(current(&world, "blog").env, map(&[("COLOUR", "red"), ("DATABASE_URL", "db://new:y@server/app")]));
+
+    cli.ok("env unset COLOUR");
+    has(&cli.ok(&format!("rollback v{}", earlier.version)), &["credentials were rotated", "earlier values: COLOUR\n"]);
+    assert_eq!(url(), "db://new:y@server/app");
+    assert_eq!(current(&world, "blog").copy_of, Some(earlier.version));
+    cli.ok("rollback");
+    assert_eq!(current(&world, "blog").version, earlier.version - 1, "a second rollback goes further back");
+    cli.ok("resource attach r1");
+
+    // A new release may choose another login on purpose.
+    let env = map(&[("DATABASE_URL", "db://reports:z@server/app")]);
+    let new = NewRelease {
+        env,
+        deploy: false,
+        ..appspec::next_release::copy(
+            &world.client.call(&endpoints::APP, &["blog"], &()).unwrap(),
+            Some(&current(&world, "blog")),
+            "",
+        )
+    };
+    let id = world.client.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap().id;
+    let request = endpoints::NewDeployment { id: id.to_string(), ..Default::default() };
+    assert_eq!(world.client.call(&endpoints::DEPLOY, &["blog"], &request).unwrap().new_release, id);
 }
 
 #[test]

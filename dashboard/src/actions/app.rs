@@ -88,6 +88,7 @@ pub(super) fn roll_back(request: &Request<'_>, form: &Form) -> Result<Outcome, A
     let target = request.api.call(&endpoints::RELEASE, &[&id], &())?;
     let current = config::next_release(request, app, "")?;
     let resources = request.api.call(&endpoints::RESOURCES, &[app], &())?;
+    // The controller renews rotated credentials, so those are not lost.
     let renewed =
         next_release::renewed(&request.api.call(&endpoints::APP, &[app], &())?, &resources, &current.env, &target);
     let env = renewed.as_ref().map_or(&target.env, |new| &new.env);
@@ -95,12 +96,8 @@ pub(super) fn roll_back(request: &Request<'_>, form: &Form) -> Result<Outcome, A
     if !warnings.is_empty() && form.text("anyway").is_empty() {
         return Ok(Outcome::Show("rollback-warning", json!({ "warnings": warnings })));
     }
-    if let Some(new) = renewed {
-        request.api.call(&endpoints::RELEASE_CREATE, &[], &new)?;
-    } else {
-        let new = NewDeployment { id, deployment: os::entropy::uuid(), how: HowToDeploy::default() };
-        request.api.call(&endpoints::DEPLOY, &[app], &new)?;
-    }
+    let new = NewDeployment { id, deployment: os::entropy::uuid(), how: HowToDeploy::default() };
+    request.api.call(&endpoints::DEPLOY, &[app], &new)?;
     // Only the message depends on it.
     let hold = request
         .api

@@ -205,12 +205,23 @@ pub struct Release {
     /// A summary of the change, e.g. `deploy 1a2b3c4` or `set DATABASE_URL`.
     #[serde(default)]
     pub description: String,
+    /// The number of the release that a rollback has copied into this one, with the current credentials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<u64>,
     /// The caller that created the release.
     #[serde(default)]
     pub created_by: String,
     /// Creation time (RFC 3339).
     #[serde(default)]
     pub created_at: Option<String>,
+}
+
+impl Release {
+    /// The number that decides whether a deployment goes back or forward. The copy of a rollback counts as its original.
+    #[must_use]
+    pub fn original_version(&self) -> u64 {
+        self.copy_of.unwrap_or(self.version)
+    }
 }
 
 /// One process type of a release.

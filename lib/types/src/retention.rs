@@ -129,13 +129,18 @@ pub fn rollback_target<'a>(
     // The first release of a system app is set without a deployment.
     let was_there = |release: &ReleaseId, one: &Deployment| one.old_release.as_ref() == Some(release);
     let ran = |release: &&Release| {
-        release.version < current.version
+        release.original_version() < current.original_version()
             && release.artifacts.is_empty() == current.artifacts.is_empty()
             && deployments.iter().any(|one| brought(&release.id, &one) || was_there(&release.id, one))
     };
     let older: Vec<&Release> = releases.iter().filter(ran).collect();
     // If the current release came from a rollback, the release it replaced is newer, and is not a target.
-    let brings = deployments.iter().filter(|one| brought(&current.id, one));
+    let same = releases.iter().filter(|release| release.original_version() == current.original_version());
+    let brings = deployments.iter().filter(|one| same.clone().any(|release| brought(&release.id, one)));
     let replaced = |release: &&&Release| brings.clone().any(|one| one.old_release.as_ref() == Some(&release.id));
-    older.iter().find(replaced).or(older.iter().max_by_key(|release| release.version)).copied()
+    older
+        .iter()
+        .find(replaced)
+        .or(older.iter().max_by_key(|release| (release.original_version(), release.version)))
+        .copied()
 }

@@ -212,7 +212,7 @@ fn cluster_postgres_is_used_dumped_taken_back_and_removed() {
     assert!(!testkit::wait_until("the thief's end", PATIENCE, || thief.try_wait().unwrap()).success());
     has(&host.slipway(&["--app", "shop", "env", "get", "DATABASE_URL"]).ok(), "postgresql://u2:");
     let _ = Database::of(host, "shop", "DATABASE_URL").sql(host, "drop table notes").ok();
-    has(&host.slipway(&["--app", "shop", "rollback"]).to_string(), "a copy of it gets the current ones");
+    has(&host.slipway(&["--app", "shop", "rollback"]).to_string(), "a copy of it with the current ones");
     let _ = Database::of(host, "shop", "DATABASE_URL").sql(host, "select").ok();
     let volume = shop.volume(host, 1);
     shop.remove(host);

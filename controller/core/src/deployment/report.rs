@@ -150,7 +150,7 @@ impl Report<'_> {
     /// Warnings of the jobs and mounts that end with new code or a rollback, where no command has named them.
     fn unasked_losses(&self, old: &Release) -> Vec<String> {
         let Report { app, deployment, new, .. } = *self;
-        let (version, is_rollback) = (new.version, new.version < old.version);
+        let (version, is_rollback) = (new.version, new.original_version() < old.original_version());
         let mut notes = Vec::new();
         for (kind, before) in &old.processes {
             let Some(after) = new.processes.get(kind) else {

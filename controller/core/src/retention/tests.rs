@@ -17,6 +17,7 @@ fn past(count: u64, per: u64) -> (Vec<Release>, Vec<Deployment>) {
         processes: BTreeMap::new(),
         version,
         description: String::new(),
+        copy_of: None,
         created_by: alloc::string::String::new(),
         files: types::app::Map::new(),
         created_at: None,

@@ -20,6 +20,7 @@ fn sample(types: &[&str]) -> Release {
         processes: types.iter().map(|one| (ProcessType::parse(one).unwrap(), ProcessSpec::default())).collect(),
         version: 3,
         description: String::new(),
+        copy_of: None,
         created_by: alloc::string::String::new(),
         files: types::app::Map::new(),
         created_at: None,

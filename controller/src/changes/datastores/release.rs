@@ -198,6 +198,7 @@ pub(super) fn first(app: &App, env: Map, memory_bytes: u64, artifacts: &[Artifac
         processes: (1..=SLOTS_MAX).map(|seat| (process_type(seat), member.clone())).into_map(),
         version: 1,
         description: "set up".to_owned(),
+        copy_of: None,
         created_by: String::new(),
         created_at: Some(now_text()),
     }

@@ -28,7 +28,7 @@ pub(super) fn set(
     let old = deployment.old_release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
     let old = old.map(|row| row.value);
     // A new release must show that it starts. The app falls asleep again after its idle time.
-    if old.as_ref().is_some_and(|old| !old.artifacts.is_empty() && old.version < release.version)
+    if old.as_ref().is_some_and(|old| !old.artifacts.is_empty() && old.original_version() < release.original_version())
         && app.preview.is_none()
     {
         let woken = awake(app, &deployment.processes).into_iter();
@@ -62,7 +62,7 @@ fn set_job_rules(
     artifacts: &[Artifact],
     deployment: &mut Deployment,
 ) -> Result<(), ApiError> {
-    let is_rollback = old.is_some_and(|old| old.version > release.version);
+    let is_rollback = old.is_some_and(|old| old.original_version() > release.original_version());
     let specs = template::formation(app, release, artifacts, &deployment.processes).processes;
     let specs = specs.iter().filter(|(_, want)| want.count > 0).map(|(kind, want)| (kind, &want.template.spec));
     let has_volumes = specs.clone().any(|(_, spec)| !spec.volumes.is_empty());

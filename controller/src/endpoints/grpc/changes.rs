@@ -135,7 +135,7 @@ pub(super) fn create_deployment(
         return Err(ApiError::new(Code::DeployFailed, ended.error.unwrap_or_default()));
     }
     let Some(then) = then else { return Ok(()) };
-    let call = admit(controller, &call, endpoints::SCALE.needs, &[app.id.as_str(), release.id.as_str()])?;
+    let call = admit(controller, &call, endpoints::SCALE.needs, &[app.id.as_str(), ended.new_release.as_str()])?;
     scale(controller, &call, &then, rpc).map(drop)
 }
 

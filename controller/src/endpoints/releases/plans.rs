@@ -35,7 +35,11 @@ pub(crate) fn plan(controller: &Controller, call: &Call, new: &NewPlan) -> Resul
         None if new.deploy.is_empty() => {
             return Err(ApiError::invalid("release", "is required unless deploy or scale is given"));
         }
-        None => controller.release_of(&app, &new.deploy)?.value,
+        None => {
+            let release = controller.release_of(&app, &new.deploy)?.value;
+            let copy = releases::renewed(controller, call, &app, &release, &HowToDeploy::default())?;
+            copy.map_or(release, |copy| copy.release)
+        }
     };
     let id = DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id");
     let how = new.release.as_ref().map_or_else(HowToDeploy::default, |new| new.how.clone());

@@ -286,6 +286,7 @@ fn restart(
         artifacts: artifacts.iter().map(|artifact| artifact.id.clone()).collect(),
         version: releases::next_version(&controller.store, &app)?,
         description: if newer.is_empty() { "restart" } else { "update" }.to_owned(),
+        copy_of: None,
         created_by: call.by().name.clone(),
         created_at: Some(now_text()),
         ..secrets::open(controller, old.clone())?

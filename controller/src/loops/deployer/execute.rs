@@ -317,7 +317,8 @@ impl Act<'_> {
         let is_managed =
             app.is_system() || app.datastore().is_some() || new.processes.values().any(|spec| spec.container.is_some());
         let seconds = ended.rollout.watch_s.unwrap_or(WATCH_SECS);
-        let is_watched = ended.error.is_none() && seconds > 0 && old.version < new.version && !is_managed;
+        let is_forward = old.original_version() < new.original_version();
+        let is_watched = ended.error.is_none() && seconds > 0 && is_forward && !is_managed;
         let until_ms = os::clock::wall().unix_millis() + u64::from(seconds) * 1_000;
         is_watched.then(|| Watch { deployment: ended.id.clone(), until_ms })
     }

@@ -154,6 +154,7 @@ fn first_release(controller: &Controller, app: &App, parent: &Model, env: Map) -
         processes: [].into(),
         version: 1,
         description: format!("settings of {}", parent.app.name),
+        copy_of: None,
         created_by: String::new(),
         created_at: Some(now_text()),
     };

@@ -200,7 +200,8 @@ pub struct ReleaseChoice {
 /// A request to deploy a release.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NewDeployment {
-    /// The release's id, or its number as `v3`.
+    /// The release's id, or its number as `v3`. For an earlier release with credentials that were rotated since, the
+    /// deployment's `new_release` is a copy with the current ones.
     pub id: String,
     /// A client-generated UUID for the deployment, which makes the request idempotent: a retry returns the original
     /// result.
