@@ -82,7 +82,9 @@ pub(crate) fn summary(grant: &Grant, expires_at: Option<&str>, apps: &[App]) -> 
 /// Warn that a role which sounds harmless also opens the app's pages.
 pub(crate) fn note_login(role: Option<Role>) {
     if let Some(role @ (Role::AppRead | Role::AppPreview)) = role {
-        term::note(&format!("{role} also passes an app's login, in production too; the app can check X-Slipway-Role"));
+        term::note(&format!(
+            "{role} also passes an app's login, in production too, unless the app has `slipway route visitors login_role=app-deploy`"
+        ));
     }
 }
 

@@ -288,7 +288,7 @@ fn warn(context: &Context, controller: &Client, app: &App, all: &endpoints::Prev
     }
     if settings.source.is_some() && settings.scrub.is_empty() {
         term::note(&format!(
-            "warning: everybody who can deploy {} can read the forked data, and a login admits every role, also app-preview, to its pages; --scrub cleans it first",
+            "warning: everybody who can deploy {} can read the forked data, and a login without login_role admits every role, also app-preview, to its pages; --scrub cleans it first",
             app.name
         ));
     }

@@ -57,7 +57,7 @@ enum Verb {
     },
     /// Show or change who may visit the app, on all of its present and future routes and previews
     Visitors {
-        /// `login=on`, `login_exempt=PATHS`, `password=on`, `allow=RANGES` or `deny=RANGES`. Lists also take `+=`, `-=` and `@FILE`, and `default` resets a setting
+        /// `login=on`, `login_exempt=PATHS`, `login_role=ROLE`, `password=on`, `allow=RANGES` or `deny=RANGES`. Lists also take `+=`, `-=` and `@FILE`, and `default` resets a setting
         #[arg(value_name = "KEY=VALUE")]
         settings: Vec<String>,
     },

@@ -1,6 +1,7 @@
 //! Changes the visitors that an app admits, and passes its guards on to its previews.
 
 use store_client::StoreClient;
+use types::access::Role;
 use types::app::App;
 use types::audience::{Audience, AudienceSettings};
 use types::compose::{META_PROJECT, home_of};
@@ -30,6 +31,12 @@ pub(crate) fn draft(controller: &Controller, app: &App, settings: &AudienceSetti
         let error =
             Fault::Validation.error(format!("{} is a part of the platform, with a sign-in of its own", app.name));
         return Err(error.hint("it can have `allow` and `deny`"));
+    }
+    if let Some(role) = role_of_originals(controller, app)?
+        && visitors.least_role() < role
+    {
+        let text = format!("{} may serve the data of an app whose login asks for {role}", app.name);
+        return Err(Fault::Validation.error(text).hint(format!("give it `login_role: {role}`, or leave that out")));
     }
     audience::check(controller, &visitors)?;
     Ok(visitors)
@@ -78,13 +85,32 @@ pub(crate) fn previews_of(store: &StoreClient, app: &App) -> Result<Vec<App>, Ap
     Ok(found)
 }
 
-/// Give a preview the visitors that its parent has now.
+/// The visitors that a preview has to admit: those of its parent, with the highest role for logins of the apps whose data it may serve.
+pub(crate) fn of_preview(controller: &Controller, app: &App) -> Result<Audience, ApiError> {
+    let store = &controller.store;
+    let followed = audience::followed(app).map(|id| find_app_by_id(store, id)).transpose()?.flatten();
+    let mut visitors = followed.map_or_else(|| app.visitors.clone(), |parent| parent.value.visitors);
+    visitors.login_role = visitors.login_role.max(role_of_originals(controller, app)?);
+    Ok(visitors)
+}
+
+fn role_of_originals(controller: &Controller, app: &App) -> Result<Option<Role>, ApiError> {
+    let Some(preview) = &app.preview else { return Ok(None) };
+    let model = match route::model(controller, preview) {
+        // It ends with its parent.
+        Err(error) if error.code == types::Code::NotFound => return Ok(None),
+        model => model?,
+    };
+    let originals = route::originals(controller, &model, &preview.settings)?;
+    Ok(originals.iter().filter_map(|original| original.visitors.login_role).max())
+}
+
+/// Give a preview those visitors.
 pub(crate) fn follow(controller: &Controller, preview: &AppId) -> Result<(), ApiError> {
-    let find = |id: &AppId| Ok::<_, ApiError>(find_app_by_id(&controller.store, id)?.map(|row| row.value));
     let change = || {
-        let Some(preview) = find(preview)? else { return Ok((Change::new(), ())) };
-        let parent = audience::followed(&preview).map(find).transpose()?.flatten();
-        Ok((parent.map_or_else(Change::new, |parent| put(preview, parent.visitors)), ()))
+        let Some(preview) = find_app_by_id(&controller.store, preview)? else { return Ok((Change::new(), ())) };
+        let visitors = of_preview(controller, &preview.value)?;
+        Ok((put(preview.value, visitors), ()))
     };
     controller.writer.commit(By::Platform, change).map(drop)
 }
@@ -117,6 +143,7 @@ pub(crate) fn pass_on(controller: &Controller, app: &App, before: &Audience) -> 
         before.login_exempt.contains(path) && own.iter().all(|route| !route.policy.login_exempt.contains(path))
     };
     for preview in copies_of(controller, app)? {
+        follow(controller, &preview.id)?;
         controller.writer.commit(By::Platform, || {
             let Some(own) = &preview.preview else { return Ok((Change::new(), ())) };
             let guards = route::access(controller, &route::model(controller, own)?, &own.settings)?;

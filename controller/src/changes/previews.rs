@@ -173,7 +173,8 @@ fn create(
         None => change = route::add(controller, change, parent, &app, &mut preview)?,
     }
     let repository = repository(controller, parent, &preview)?;
-    let app = previews::with(app, preview);
+    let mut app = previews::with(app, preview);
+    app.visitors = super::audience::of_preview(controller, &app)?;
     let change = services::claim(&controller.store, apps::add_to(change, &app), &app, service_name(&app, "web"))?;
     let change = change.authored("preview", String::new(), Some(&app.id));
     log::info!(app:% = app.name, parent:% = parent.name; "preview created");

@@ -54,9 +54,11 @@ fn check(controller: &Controller, apps: &BTreeMap<String, Row<App>>) -> Result<(
     let all = Vec::from_iter(apps.values().filter_map(|row| Some((&row.value, row.value.preview.as_deref()?))));
     let mut connected = BTreeMap::new();
     let mut outcome = Ok(());
+    // A role can also come from an app whose data a preview forks.
+    let has_roles = apps.values().any(|row| row.value.visitors.login_role.is_some());
     for (app, preview) in all {
         let followed = crate::records::audience::followed(app).and_then(|id| apps.get(id.as_str()));
-        if followed.is_some_and(|parent| parent.value.visitors != app.visitors) {
+        if has_roles || followed.is_some_and(|parent| parent.value.visitors != app.visitors) {
             outcome = outcome.and(crate::changes::audience::follow(controller, &app.id));
         }
         if let Some(group) = &preview.group {

@@ -7,6 +7,7 @@ use types::route::RouteKind;
 
 use crate::images::Gallery;
 use crate::people::send;
+use crate::permissions::token;
 use crate::world::World;
 use crate::world::cli::{Cli, has};
 use crate::world::router::Router;
@@ -198,6 +199,18 @@ fn preview_of_another_app_gets_the_guard_of_the_data_that_it_forks() {
     cli.ok("deploy box:1 --preview last");
     assert_eq!(all(), [false; 5], "a list of the parent does not replace the login");
     cli.ok("previews on --login");
+
+    let roles = || {
+        let previews = world.client.call(&endpoints::PREVIEWS, &["blog"], &()).unwrap().previews;
+        let app = |name: &str| world.client.call(&endpoints::APP, &[name], &()).unwrap();
+        Vec::from_iter(previews.iter().map(|one| app(one.name.as_str()).visitors.login_role))
+    };
+    admin.ok("route visitors login_role=app-deploy --app live");
+    cli.ok("deploy box:1 --preview with-role");
+    cli.ok("route visitors deny=192.0.2.7");
+    assert_eq!(roles(), [Some(Role::AppDeploy); 4]);
+    admin.ok("route visitors login_role=default --yes --app live");
+    assert_eq!(roles(), [None; 4]);
 }
 
 #[test]
@@ -273,4 +286,57 @@ fn imported_copy_does_not_share_a_database_unnoticed() {
     has(&admin.ok(&format!("import -f {file} --name own")), &["slipway resource add redis --app own"]);
     assert!(world.jobs("own").is_empty());
     has(&world.cli().ok(&format!("import -f {file} --name shared")), &["warning: the copy will write to redis-"]);
+}
+
+#[test]
+fn login_role_keeps_a_contractor_out_of_all_but_its_own_previews() {
+    let (cluster, router, admin) = start();
+    let (world, cli) = (&cluster.world, blog(&admin));
+    let secrets = [Role::AppPreview, Role::AppDeploy].map(|role| token(world, &format!("v-{role}"), role, &["blog"]));
+    let statuses =
+        |host: &str| secrets.each_ref().map(|secret| router.request(host, "/", &[("X-Slipway-Token", secret)]).status);
+    let root = world.cli();
+    cli.ok("route add blog.localhost login=on");
+    cli.ok("previews on --login");
+    for (branch, role) in [("ours", Role::AppDeploy), ("theirs", Role::AppPreview)] {
+        let name = crate::contractors::open(world, &crate::contractors::client(world, role), branch).name;
+        root.ok(&format!("deploy box:1 --app {name}"));
+        root.ok(&format!("route add {branch}.localhost --app {name}"));
+    }
+    let all = || ["blog.localhost", "ours.localhost", "theirs.localhost"].map(statuses);
+    assert_eq!(all(), [[200, 200]; 3]);
+
+    has(&cli.ok("route visitors login_role=app-deploy"), &["login as app-deploy or higher"]);
+    assert_eq!(all(), [[403, 200], [403, 200], [200, 200]]);
+    cli.ok("route visitors deny=192.0.2.1");
+    cli.ok("export -f blog.tar");
+    admin.ok("import -f blog.tar --name copy");
+    assert_eq!(admin.json("route visitors --app copy")["visitors"]["login_role"], "app-deploy");
+
+    has(&cli.fails("route visitors login_role=cluster-admin"), &["app-admin at most"]);
+    has(&cli.fails("route visitors login_role=default"), &["less private: it lets app-read pass a login", "--yes"]);
+    assert_eq!(statuses("blog.localhost"), [403, 200]);
+    cli.ok("route visitors login_role=default --yes");
+    assert_eq!(all(), [[200, 200]; 3]);
+}
+
+#[test]
+fn login_role_outlasts_a_reverted_file_and_a_renamed_service() {
+    let (_cluster, _router, cli) = start();
+    let write = |service: &str, visitors: &str| {
+        let settings = format!("{{image: 'box:1', ports: [8080], x-slipway: {{visitors: {{{visitors}}}}}}}");
+        cli.write("compose.yaml", format!("name: crm\nservices:\n  {service}: {settings}"));
+    };
+    let role = || cli.json("route visitors --app crm-web")["visitors"]["login_role"].clone();
+    write("web", "login: true, login_role: app-admin");
+    cli.ok("compose up");
+    assert_eq!(role(), "app-admin");
+    write("web", "login: true");
+    has(&cli.ok("compose up"), &["keeps its role for logins"]);
+    assert_eq!(role(), "app-admin");
+    write("site", "login: true");
+    has(&cli.fails("compose up --remove-orphans"), &["would let every role pass a login", "login_role: app-admin"]);
+    write("web", "login: true, login_role: app-read");
+    has(&cli.ok("compose up"), &["becomes less private: it lets app-read pass a login"]);
+    assert_eq!(role(), json!(null));
 }

@@ -21,12 +21,12 @@ use crate::world::{LIMIT, World};
 /// The value of the variable, the resource's password, the sink's template and the repository's token in [`furnished`].
 const SECRET: &str = "s3cret";
 
-fn client(world: &World, role: Role) -> Client {
+pub(crate) fn client(world: &World, role: Role) -> Client {
     let name = format!("{role}-{:.8}", os::entropy::uuid());
     outside(world.dir.path(), &token(world, &name, role, &["blog"]))
 }
 
-fn open(world: &World, by: &Client, branch: &str) -> App {
+pub(crate) fn open(world: &World, by: &Client, branch: &str) -> App {
     let name = by
         .clone()
         .timeout(None)

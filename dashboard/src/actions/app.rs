@@ -185,6 +185,7 @@ pub(super) fn set_visitors(request: &Request<'_>, form: &Form) -> Result<Outcome
     let change = AudienceSettings {
         login: edited("login").map(|state| state == "on"),
         login_exempt: edited("exempt").map(|_| form.list("exempt")),
+        login_role: edited("role").map(str::parse).transpose().map_err(|cause| ApiError::invalid("role", cause))?,
         password_sha256: form.switch("password").map(digest),
         allow: ranges("allow")?,
         deny: ranges("deny")?,

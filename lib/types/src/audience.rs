@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ApiError;
+use crate::access::Role;
 use crate::ranges::Ranges;
 use crate::route::{Policy, Route, RouteKind};
 
@@ -23,6 +24,9 @@ pub struct Audience {
     pub login: bool,
     /// The paths that need no login, each with the paths below it.
     pub login_exempt: Vec<String>,
+    /// The least role that passes a login, also that of a single route. Default: every role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub login_role: Option<Role>,
     /// The hexadecimal SHA-256 of a long, random password for basic authentication.
     pub password_sha256: Option<String>,
     /// The only addresses that are admitted. Default: all.
@@ -41,6 +45,9 @@ pub struct AudienceSettings {
     /// The paths that need no login, each with the paths below it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login_exempt: Option<Vec<String>>,
+    /// The least role that passes a login, also that of a single route; `app-read` for every role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub login_role: Option<Role>,
     /// The hexadecimal SHA-256 of a long, random password for basic authentication; empty for none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password_sha256: Option<String>,
@@ -63,6 +70,7 @@ impl AudienceSettings {
         Audience {
             login: change.login.unwrap_or(before.login),
             login_exempt: change.login_exempt.unwrap_or(before.login_exempt),
+            login_role: change.login_role.or(before.login_role).filter(|role| *role > Role::AppRead),
             password_sha256: change.password_sha256.or(before.password_sha256).filter(|digest| !digest.is_empty()),
             allow: change.allow.unwrap_or(before.allow),
             deny: change.deny.unwrap_or(before.deny),
@@ -75,6 +83,7 @@ impl From<Audience> for AudienceSettings {
     fn from(visitors: Audience) -> AudienceSettings {
         AudienceSettings {
             login: Some(visitors.login),
+            login_role: Some(visitors.least_role()),
             login_exempt: Some(visitors.login_exempt),
             password_sha256: Some(visitors.password_sha256.unwrap_or_default()),
             allow: Some(visitors.allow),
@@ -90,16 +99,17 @@ impl Audience {
         Audience {
             login: policy.login,
             login_exempt: policy.login_exempt.clone(),
+            login_role: None,
             password_sha256: policy.password_sha256.clone(),
             allow: policy.allow.clone(),
             deny: policy.deny.clone(),
         }
     }
 
-    /// A policy with these settings, and the others of `rest`.
+    /// A policy with these settings, and the others of `rest`. A route has no role of its own for its login.
     #[must_use]
     pub fn into_policy(self, rest: Policy) -> Policy {
-        let Audience { login, login_exempt, password_sha256, allow, deny } = self;
+        let Audience { login, login_exempt, login_role: _, password_sha256, allow, deny } = self;
         Policy { password_sha256, login, login_exempt, allow, deny, ..rest }
     }
 
@@ -121,11 +131,20 @@ impl Audience {
         self.login || self.password_sha256.is_some()
     }
 
+    /// The least role that passes a login.
+    #[must_use]
+    pub fn least_role(&self) -> Role {
+        self.login_role.unwrap_or(Role::AppRead)
+    }
+
     /// Validate the settings.
     ///
     /// # Errors
     /// Names the first invalid field.
     pub fn check(&self) -> Result<(), ApiError> {
+        if self.least_role() > Role::AppAdmin {
+            return Err(ApiError::invalid("visitors.login_role", "can be app-admin at most"));
+        }
         self.clone().into_policy(Policy::default()).check_as("visitors", RouteKind::Http)
     }
 
@@ -144,6 +163,9 @@ impl Audience {
             if !paths.is_empty() {
                 lost.push(format!("needs no login for {}", paths.join(", ")));
             }
+        }
+        if after.least_role() < self.least_role() {
+            lost.push(format!("lets {} pass a login", after.least_role()));
         }
         if has_password(self) && !has_password(after) && !is_replaced {
             lost.push("needs no password".into());
@@ -180,10 +202,13 @@ impl fmt::Display for Audience {
         if !self.is_private() {
             parts.push("everybody".into());
         }
+        let login = self.login_role.map_or("login".into(), |role| format!("login as {role} or higher"));
         if self.login && self.login_exempt.is_empty() {
-            parts.push("login".into());
+            parts.push(login);
         } else if self.login {
-            parts.push(format!("login, except for {}", self.login_exempt.join(", ")));
+            parts.push(format!("{login}, except for {}", self.login_exempt.join(", ")));
+        } else if let Some(role) = self.login_role {
+            parts.push(format!("{role} or higher where a route has a login"));
         }
         if self.password_sha256.is_some() {
             parts.push("password".into());
@@ -208,13 +233,14 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// A route's own setting replaces the app's of the same name, but denied addresses add up. A TCP route can ask for no login
-    /// or password, so it is closed until it has an exception.
+    /// A route's own setting replaces the app's of the same name, but denied addresses add up, and every login asks for the app's
+    /// role. A TCP route can ask for no login or password, so it is closed until it has an exception.
     #[must_use]
     pub fn of(route: &Route, app: &Audience) -> Admission {
         let own = &route.policy;
         let mut visitors = if own.public { Audience::default() } else { app.clone() };
         visitors.deny = app.deny.with(&own.deny);
+        visitors.login_role = app.login_role;
         if own.login {
             visitors.login = true;
             visitors.login_exempt.clone_from(&own.login_exempt);
@@ -230,7 +256,7 @@ impl Admission {
         }
         Admission {
             is_closed: visitors.needs_http() && own.allow.is_empty(),
-            visitors: Audience { allow: visitors.allow, deny: visitors.deny, ..Audience::default() },
+            visitors: Audience { login: false, login_exempt: Vec::new(), password_sha256: None, ..visitors },
         }
     }
 
@@ -264,7 +290,13 @@ impl Admission {
 
 impl fmt::Display for Admission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_closed { f.write_str("nobody") } else { self.visitors.fmt(f) }
+        if self.is_closed {
+            f.write_str("nobody")
+        } else if self.visitors.login {
+            self.visitors.fmt(f)
+        } else {
+            Audience { login_role: None, ..self.visitors.clone() }.fmt(f)
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use router::{Change, Engine};
 use router_core::Logins;
 use types::access::{Grant, Role};
+use types::audience::Audience;
 use types::login::{LoginCredential, LoginProof, LoginRow, RETURN_PATH, signed_text};
 use types::route::{Policy, Route};
 
@@ -283,4 +284,24 @@ fn open_connection_ends_with_its_login() {
     assert_eq!(status(&router.ask("GET /", &format!("Cookie: {}|", cookie("kim", HOST)))), "401");
     std::io::Write::write_all(program.stream(), b"x").unwrap();
     assert_eq!(program.stream().read(&mut [0]).unwrap(), 1);
+}
+
+#[test]
+fn higher_role_of_the_app_ends_open_connections_and_refuses_new_ones() {
+    let router = Guarded::start();
+    let login = format!("X-Slipway-Token: {TOKEN}|");
+    let require = |role| {
+        let visitors = Audience { login_role: Some(role), ..Audience::default() };
+        router.engine.apply(vec![Change::Audience(Arc::new([("tools".into(), visitors)].into()))]);
+    };
+    require(Role::AppDeploy);
+    let mut client = Client::new(router.engine.addrs()[0]);
+    let upgrade = format!("GET /upgrade HTTP/1.1|Host: {HOST}|Connection: Upgrade|Upgrade: toy|{login}|");
+    assert_eq!(status(&client.say(&upgrade)), "101");
+    require(Role::AppAdmin);
+    let read = client.stream().read(&mut [0]);
+    assert!(read.map_or_else(|error| error.kind() == std::io::ErrorKind::ConnectionReset, |count| count == 0));
+    assert_eq!(status(&router.ask("GET /", &login)), "403");
+    assert_eq!(status(&router.ask("GET /", &format!("Cookie: {}|", cookie("kim", HOST)))), "403");
+    assert_eq!(status(&router.ask("GET /open", &login)), "200");
 }

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use api::controller::{self as endpoints, AppAudience, GuardedAddress};
 use rpc::Client;
+use types::access::Role;
 use types::app::App;
 use types::audience::{Audience, AudienceSettings};
 use types::route::Policy;
@@ -14,17 +15,33 @@ use crate::support::context::{Context, pair};
 use crate::support::input::Files;
 use crate::support::term::{self, Format};
 
-const KEYS: [&str; 6] = ["login", "login_exempt", "password", "password_sha256", "allow", "deny"];
+const KEYS: [&str; 7] = ["login", "login_exempt", "login_role", "password", "password_sha256", "allow", "deny"];
 
-/// The typed settings as those of a policy, and the password that one of them has generated.
-fn read(typed: &[String]) -> Result<(Vec<String>, Option<String>), ApiError> {
+/// The settings of a command.
+struct Typed {
+    /// Those that a route's policy has too.
+    pairs: Vec<String>,
+    login_role: Option<Role>,
+    /// The password that one of them has generated.
+    password: Option<String>,
+}
+
+fn read(typed: &[String]) -> Result<Typed, ApiError> {
     let mut pairs = Vec::new();
+    let mut login_role = None;
     let mut password = None;
     for typed in typed {
         let (key, value) = pair(typed)?;
         if !KEYS.contains(&key.trim_end_matches(['+', '-'])) {
             let error = Fault::Validation.error(format!("{key}: the visitors of an app have no such setting"));
             return Err(error.hint(format!("they have {}; `slipway route update` changes one route", KEYS.join(", "))));
+        }
+        if key == "login_role" {
+            let role = if value == "default" { Ok(Role::AppRead) } else { value.parse() };
+            login_role = Some(role.map_err(|_| {
+                Fault::Validation.error("login_role takes app-read, app-preview, app-deploy or app-admin")
+            })?);
+            continue;
         }
         if key != "password" {
             pairs.push(typed.clone());
@@ -42,20 +59,20 @@ fn read(typed: &[String]) -> Result<(Vec<String>, Option<String>), ApiError> {
             .map_or("default".to_owned(), |password| image::digest_of(password.as_bytes()).to_string());
         pairs.push(format!("password_sha256={digest}"));
     }
-    Ok((pairs, password))
+    Ok(Typed { pairs, login_role, password })
 }
 
 pub(super) fn run(context: &Context, controller: &Client, app: &App, typed: &[String]) -> Result<()> {
-    let (pairs, password) = read(typed)?;
+    let Typed { pairs, login_role, password } = read(typed)?;
     let id = [app.id.as_str()];
     let mut all = controller
         .call(&endpoints::VISITORS, &id, &())
         .map_err(|error| explain_old_controller(error, "route visitors"))?;
-    if !pairs.is_empty() {
+    if !typed.is_empty() {
         let mut files = Files::default();
         let outcome = controller.edit(&endpoints::VISITORS, &endpoints::VISITORS_SET, &id, &[], |now| {
             let policy = policy::apply(&now.visitors.into_policy(Policy::default()), &pairs, &mut files)?;
-            anyhow::Ok(AudienceSettings::from(Audience::of_policy(&policy)))
+            anyhow::Ok(AudienceSettings { login_role, ..Audience::of_policy(&policy).into() })
         });
         // The change may have been stored before the error, and nobody could find out its password.
         if let (Err(_), Some(password)) = (&outcome, &password) {

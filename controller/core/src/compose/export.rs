@@ -311,6 +311,7 @@ fn add_items(settings: &mut ServiceSettings, member: &Member) {
                 settings.visitors = types::audience::AudienceSettings {
                     login: part.login.or(known.login),
                     login_exempt: part.login_exempt.filter(|paths| !paths.is_empty()).or(known.login_exempt),
+                    login_role: part.login_role.or(known.login_role),
                     password_sha256: part.password_sha256.or(known.password_sha256),
                     allow: part.allow.or(known.allow),
                     deny: part.deny.or(known.deny),

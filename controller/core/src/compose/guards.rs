@@ -13,10 +13,11 @@ use super::owned::{Owned, fingerprint};
 
 /// One item for each guard that these settings of an app name.
 pub(super) fn of_visitors(settings: AudienceSettings) -> Vec<Item> {
-    let AudienceSettings { login, login_exempt, password_sha256, allow, deny } = settings;
+    let AudienceSettings { login, login_exempt, login_role, password_sha256, allow, deny } = settings;
     let none = AudienceSettings::default;
     let parts = [
         AudienceSettings { login, login_exempt: login.map(|_| login_exempt.unwrap_or_default()), ..none() },
+        AudienceSettings { login_role, ..none() },
         AudienceSettings { password_sha256, ..none() },
         AudienceSettings { allow, ..none() },
         AudienceSettings { deny, ..none() },
@@ -28,6 +29,7 @@ pub(super) fn of_visitors(settings: AudienceSettings) -> Vec<Item> {
 pub(super) fn name(part: &AudienceSettings) -> &'static str {
     match part {
         AudienceSettings { login: Some(_), .. } => "login",
+        AudienceSettings { login_role: Some(_), .. } => "role for logins",
         AudienceSettings { password_sha256: Some(_), .. } => "password",
         AudienceSettings { allow: Some(_), .. } => "allowed addresses",
         AudienceSettings { .. } => "denied addresses",

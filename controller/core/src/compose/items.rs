@@ -273,7 +273,7 @@ impl ServicePlan {
             {
                 let guard = guards::name(part);
                 self.change.notes.push(format!(
-                    "warning: keeps its {guard}, which the file no longer names; `false` or `[]` in `visitors` removes a guard"
+                    "warning: keeps its {guard}, which the file no longer names; `false`, `[]` or `app-read` in `visitors` removes a guard"
                 ));
                 continue;
             }

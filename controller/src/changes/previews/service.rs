@@ -36,11 +36,11 @@ fn draft(controller: &Controller, group: &AppId, service: &str) -> Result<App, A
         meta: compose::membership(group.name.as_str(), service, &name),
         deploy_timeout: Item::DEPLOY_TIMEOUT_S,
         rollout: compose::rollout(),
-        visitors: model.as_ref().map(|model| model.visitors.clone()).unwrap_or_default(),
         tags: model.map(|model| model.tags).unwrap_or_default(),
         ..apps::blank(AppId::parse(&os::entropy::uuid()).expect("a UUID is an id"), name)
     };
-    Ok(previews::with(app, own))
+    let app = previews::with(app, own);
+    Ok(App { visitors: crate::changes::audience::of_preview(controller, &app)?, ..app })
 }
 
 /// Create the app of a service, without a route.

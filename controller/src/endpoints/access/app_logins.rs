@@ -6,7 +6,6 @@ use api::keyring::Confidential;
 use data_encoding::BASE64URL_NOPAD;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use rpc_server::serve::Call;
-use types::access::Role;
 use types::login::{LoginProof, RETURN_PATH, signed_text};
 use types::{ApiError, Code};
 
@@ -24,7 +23,7 @@ fn host_name<'a>(controller: &Controller, url: &'a str) -> Option<(&'a str, &'a 
     (is_name && port.is_none_or(|port| own.is_some_and(|own| own.to_string() == port))).then_some((name, host))
 }
 
-/// Whether a host name has a route with a login, of an app for which the caller has a role.
+/// Whether a host name has a route with a login, which the caller's role for its app passes.
 fn is_admitted(controller: &Controller, call: &Call, name: &str) -> Result<bool, ApiError> {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     let wildcards = name.match_indices('.').map(|(at, _)| format!("*{}", &name[at..]));
@@ -33,8 +32,8 @@ fn is_admitted(controller: &Controller, call: &Call, name: &str) -> Result<bool,
         if !found.is_empty() {
             let mut owned = found.iter().filter_map(|route| Some((route, routes::owner(controller, route)?)));
             return Ok(owned.any(|(route, app)| {
-                types::audience::Admission::of(route, &app.visitors).visitors.login
-                    && call.by().grant.allows(Role::AppRead, &app)
+                let visitors = types::audience::Admission::of(route, &app.visitors).visitors;
+                visitors.login && call.by().grant.allows(visitors.least_role(), &app)
             }));
         }
     }
@@ -50,7 +49,7 @@ pub(super) fn create(controller: &Controller, call: &Call, new: &NewAppLogin) ->
     let invalid = || ApiError::invalid("url", "is not the address of an app");
     let (name, host) = host_name(controller, &new.url).filter(|(name, _)| name.len() <= 255).ok_or_else(invalid)?;
     if !is_admitted(controller, call, name)? {
-        let message = format!("{} has no role for an app with a login at {name}", call.by().name);
+        let message = format!("{} has no role that passes a login at {name}", call.by().name);
         return Err(ApiError::new(Code::Forbidden, message).hint("ask an admin of the app for a role"));
     }
     let seed = ring::digest::digest(&ring::digest::SHA256, format!("app login {secret}").as_bytes());

@@ -129,6 +129,7 @@ pub(crate) fn describe(
         return Ok(());
     }
     let mut public = Vec::new();
+    let mut with_login = Vec::new();
     for service in &mut plan.services {
         let name = &service.change.service;
         let (app, before) = match cluster.members.get(name) {
@@ -147,6 +148,9 @@ pub(crate) fn describe(
         if before.is_none() && after.routes.iter().any(|route| !Admission::of(route, &after.visitors).is_private()) {
             public.push(service.change.service.clone());
         }
+        if before.is_none() && after.routes.iter().any(|route| Admission::of(route, &after.visitors).visitors.login) {
+            with_login.push(service.change.service.clone());
+        }
         let warnings = after.ways_around(Some(app.name.as_str())).into_iter().chain(after.closed(app.name.as_str()));
         // Every released client prints the notes.
         service.change.notes.extend(exposes.iter().map(|opening| format!("warning: becomes less private: {opening}")));
@@ -156,7 +160,33 @@ pub(crate) fn describe(
         }
         service.change.exposes = exposes;
     }
+    with_login.iter().try_for_each(|new| check_role((project, cluster), plan, new))?;
     public.iter().try_for_each(|new| check_successor(controller, (project, cluster), plan, new))
+}
+
+/// The services that leave the files, with their apps.
+fn leaving<'a>(cluster: &'a Cluster, plan: &'a Plan) -> impl Iterator<Item = (&'a String, &'a App)> {
+    let changes = plan.services.iter().map(|service| &service.change);
+    changes
+        .filter(|change| matches!(change.action, ComposeAction::Remove | ComposeAction::Stop | ComposeAction::Orphan))
+        .filter_map(|change| Some((&change.service, &cluster.members.get(&change.service)?.app)))
+}
+
+/// A new service with a login may be one under another name whose login asks for a role.
+fn check_role((project, cluster): (&ComposeProject, &Cluster), plan: &Plan, new: &str) -> Result<(), ApiError> {
+    if project.services.get(new).is_some_and(|own| own.settings.visitors.login_role.is_some()) {
+        return Ok(());
+    }
+    for (old, app) in leaving(cluster, plan) {
+        if let Some(role) = app.visitors.login_role {
+            let text = format!(
+                "the new service {new} would let every role pass a login, while {old} asks for {role} and leaves the files"
+            );
+            let hint = format!("give {new} `login_role: {role}` in `x-slipway.visitors`, or `app-read` for every role");
+            return Err(types::Fault::Validation.error(text).hint(hint));
+        }
+    }
+    Ok(())
 }
 
 /// A new public service may be a private one under another name, whose guards the file has never named.
@@ -166,7 +196,8 @@ fn check_successor(
     plan: &mut Plan,
     new: &str,
 ) -> Result<(), ApiError> {
-    let is_stated = project.services.get(new).is_some_and(|own| own.settings.visitors != AudienceSettings::default());
+    let stated = project.services.get(new).map(|own| own.settings.visitors.clone()).unwrap_or_default();
+    let is_stated = AudienceSettings { login_role: None, ..stated.clone() } != AudienceSettings::default();
     for change in plan.services.iter_mut().map(|service| &mut service.change) {
         if !matches!(change.action, ComposeAction::Remove | ComposeAction::Stop | ComposeAction::Orphan) {
             continue;

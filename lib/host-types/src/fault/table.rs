@@ -837,8 +837,8 @@ faults! {
             ["open the address in a browser that accepts cookies, or send a token as `Authorization: Bearer TOKEN`"];
         /// The route's login does not admit the request.
         LoginRefused = "login_refused", Forbidden,
-            "HTTP 403. The user or token has no role for the app, or a page of another site sent the request.",
-            ["ask an admin for a role: `slipway user grant NAME --role app-read`"];
+            "HTTP 403. The user or token has no role for the app, or one below its `login_role`, or a page of another site sent the request.",
+            ["ask an admin for a role: `slipway route visitors` shows which passes, and `slipway user grant NAME --role ROLE` gives it"];
         /// The client exceeded the route's rate limit.
         RouteRate = "route_rate", RateLimited,
             "HTTP 429. The route's policy sets a `rate` per client address.",

@@ -57,3 +57,19 @@ fn sim_every_change_that_admits_a_stranger_is_reported() {
     }
     assert!(opened > 100);
 }
+
+#[test]
+fn every_login_of_an_app_asks_for_its_role() {
+    let app = json!({ "login_role": "app-deploy" });
+    for (policy, expected) in [
+        (json!({}), "everybody"),
+        (json!({ "login": true }), "login as app-deploy or higher"),
+        (json!({ "login": true, "public": true }), "login as app-deploy or higher"),
+    ] {
+        let before = admission(RouteKind::Http, app.clone(), policy.clone());
+        assert_eq!(before.to_string(), expected);
+        let after = admission(RouteKind::Http, json!({}), policy);
+        assert_eq!(before.lost_in(&after), ["lets app-read pass a login"]);
+        assert!(after.lost_in(&before).is_empty());
+    }
+}

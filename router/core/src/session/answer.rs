@@ -143,7 +143,7 @@ impl Fault {
             Fault::Login(Denial::Anonymous) => "the app requires a login".into(),
             Fault::Login(Denial::Token) => "the token is unknown, or has ended".into(),
             Fault::Login(Denial::Nonce) => "this sign-in did not start in this browser, or took too long".into(),
-            Fault::Login(Denial::Role) => "you have no role for this app".into(),
+            Fault::Login(Denial::Role) => "you have no role that this app admits".into(),
             Fault::Login(Denial::Origin) => "the app takes changes only from its own pages".into(),
             Fault::TooLarge => "the request body exceeds the app's size limit".into(),
             Fault::Guarded(Refusal::Rate) => "too many requests have come from your address".into(),

@@ -40,7 +40,7 @@ pub(super) enum Denial {
     Token,
     /// The return from the dashboard lacks its nonce.
     Nonce,
-    /// No role for the app.
+    /// No role for the app, or one below that of its login.
     Role,
     /// A page of another origin has sent the request with the user's cookie.
     Origin,
@@ -132,8 +132,10 @@ fn is_forged(exchange: &Exchange) -> bool {
     }
 }
 
-fn role(entry: &Entry, credential: &LoginCredential) -> Option<Role> {
-    entry.logins.borrow().role(credential, entry.route().parent_ref.strip_prefix(APP_PARENT)?)
+/// The role of a credential for the route's app, if it passes the login of these visitors.
+fn role(entry: &Entry, visitors: &Audience, credential: &LoginCredential) -> Option<Role> {
+    let role = entry.logins.borrow().role(credential, entry.route().parent_ref.strip_prefix(APP_PARENT)?)?;
+    if role >= visitors.least_role() { Some(role) } else { None }
 }
 
 impl Exchange {
@@ -155,7 +157,7 @@ impl Exchange {
         if secrets.token.is_none() && is_forged(self) {
             return Err(Denial::Origin);
         }
-        let role = role(entry, &credential).ok_or(Denial::Role)?;
+        let role = role(entry, &entry.admission.visitors, &credential).ok_or(Denial::Role)?;
         Ok((credential, role))
     }
 }
@@ -259,11 +261,11 @@ impl Session {
     }
 
     /// Whether the exchange passed a login with a credential that has since ended, or lost its role.
-    pub(super) fn has_lost_login(&self) -> bool {
+    pub(super) fn has_lost_login(&self, visitors: &Audience) -> bool {
         let Some(Exchange { login: Some(login), entry: Some(entry), .. }) = self.exchange.as_deref() else {
             return false;
         };
         let current = entry.logins.borrow().credential(&login.id).cloned();
-        current.is_none_or(|current| role(entry, &current).is_none())
+        current.is_none_or(|current| role(entry, visitors, &current).is_none())
     }
 }

@@ -141,7 +141,7 @@ impl Session {
         !admission.admits(exchange.client(record))
             || (password.is_some() && *password != entry.admission.visitors.password_sha256)
             || (visitors.login && exchange.login.is_none() && !login::is_exempt(visitors, &record.path))
-            || (visitors.login && self.has_lost_login())
+            || (visitors.login && self.has_lost_login(visitors))
     }
 
     /// Applies the route's limits and request headers, and asks for a backend.
