@@ -12,6 +12,9 @@ const MEASURED_TARGET: &str = "x86_64-unknown-linux-gnu";
 /// The largest client that is released for it.
 const BYTES_MAX: u64 = 12_000_000;
 
+/// The linker for that target, which leaves out unwind tables.
+const LINKER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/dist/link-client.sh");
+
 /// Each Rust target with its name in an archive's.
 const TARGETS: [(&str, &str); 6] = [
     ("x86_64-unknown-linux-gnu", "linux-amd64"),
@@ -63,7 +66,7 @@ fn compile(target: &str) -> Result<Vec<u8>> {
     cargo.args(["--config", &neutral_paths()]);
     if target == "x86_64-unknown-linux-gnu" {
         // Folds identical code. The official toolchain links this target with LLD.
-        cargo.args(["--", "-Clink-arg=-Wl,--icf=all"]);
+        cargo.args(["--", "-Clink-arg=-Wl,--icf=all", &format!("-Clinker={LINKER}")]);
     }
     cargo.envs(last_commit("%H").map(|commit| ("SLIPWAY_CLIENT_COMMIT", commit)));
     let messages = output(cargo.stderr(std::process::Stdio::inherit()))?;
