@@ -286,7 +286,7 @@ document.addEventListener("toggle", ({ target, newState }) => {
     form.querySelector("input:not([type=hidden]), textarea, select, button").focus();
   } else if (!form.hasAttribute("aria-busy")) {
     // Secrets leave the page with their dialog.
-    form.reset();
+    HTMLFormElement.prototype.reset.call(form);
     form.nextElementSibling.replaceChildren();
   }
 }, true);
@@ -302,7 +302,7 @@ document.addEventListener("click", async ({ target }) => {
     const first = log.querySelector("time");
     if (!first) return toast("There are no earlier lines");
     target.form.elements.until.value = first.dateTime;
-    target.form.submit();
+    HTMLFormElement.prototype.submit.call(target.form);
   }
 });
 
