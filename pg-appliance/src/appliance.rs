@@ -57,7 +57,7 @@ pub trait Appliance: Send + 'static {
         Err(Error::Unsupported("replicate"))
     }
 
-    /// Undo the changes that the primary at that address lacks. Calls `begin` before the first modification.
+    /// Undo the changes that the primary at that address lacks, and stay stopped. Calls `begin` before the first modification.
     fn rewind(&mut self, _from: &str, _begin: &dyn Fn() -> Result<()>) -> Result<()> {
         Err(Error::Unsupported("replicate"))
     }
@@ -79,6 +79,9 @@ pub trait Appliance: Send + 'static {
 
     /// Write a base backup. Returns the first log segment that it needs, once all the log that it needs is archived.
     fn backup(&mut self, out: &mut dyn Write) -> Result<u64>;
+
+    /// On a standby: read all data of the running database, and check it. The bytes go to `pace`, which sets the speed.
+    fn scrub(&mut self, pace: &mut dyn Write) -> Result<Scrubbed>;
 
     /// Archive new log, so that a restore can reach `mark_ms`.
     fn ship(&mut self, _archive: &Archive, _epoch: u64, _mark_ms: u64) -> Result<Shipped> {
@@ -123,4 +126,24 @@ pub enum Shipped {
     All,
     /// Some log was lost before it was archived, so a new base backup is due.
     AfterGap,
+}
+
+/// The result of [`Appliance::scrub`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scrubbed {
+    /// No damage was found.
+    Intact,
+    /// The engine's description of the damage.
+    Damaged(String),
+}
+
+impl Scrubbed {
+    /// The result of a program that exits with one status for all errors, and has `word` in its output after a wrong checksum.
+    pub(crate) fn of_program(outcome: Result<()>, word: &str) -> Result<Scrubbed> {
+        match outcome {
+            Ok(()) => Ok(Scrubbed::Intact),
+            Err(Error::Refused { said, .. }) if said.contains(word) => Ok(Scrubbed::Damaged(said)),
+            Err(error) => Err(error),
+        }
+    }
 }

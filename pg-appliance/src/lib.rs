@@ -32,7 +32,7 @@ mod site;
 mod tools;
 mod volume;
 
-pub use appliance::{Appliance, Shipped};
+pub use appliance::{Appliance, Scrubbed, Shipped};
 pub use archive::{Archive, ArchiveLocation, Whose};
 pub use error::Error;
 pub use member::run;

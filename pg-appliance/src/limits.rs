@@ -51,6 +51,16 @@ pub(crate) const BACKUP_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// Interval between comparisons of the archived log with the member's own, which find objects that the archive has lost.
 pub(crate) const ARCHIVE_CHECK_INTERVAL: Duration = Duration::from_hours(1);
 
+/// The time from a member's start to its first scrub, the interval between scrubs, and the delay after one that has failed.
+pub(crate) const SCRUB_FIRST: Duration = Duration::from_mins(2);
+/// See [`SCRUB_FIRST`].
+pub(crate) const SCRUB_EVERY: Duration = Duration::from_hours(24);
+/// See [`SCRUB_FIRST`].
+pub(crate) const SCRUB_AGAIN: Duration = Duration::from_hours(1);
+
+/// The rate at which a scrub reads.
+pub(crate) const SCRUB_BYTES_PER_S: u64 = 32 << 20;
+
 /// Bytes of a part of a backup.
 pub(crate) const PART_BYTES: usize = 16 << 20;
 

@@ -21,6 +21,7 @@ use crate::volume::Volume;
 mod archiver;
 mod import;
 mod link;
+mod scrub;
 mod status;
 mod worker;
 
@@ -36,6 +37,8 @@ struct Latest {
     /// The revisions of the desired state that the database and the pool have applied.
     database_revision: u64,
     pool_revision: u64,
+    /// Whether a scrub has found damage since the last copy.
+    is_damaged: bool,
 }
 
 impl Latest {
@@ -136,6 +139,7 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
         proposal: (0, None),
         database_revision: 0,
         pool_revision: 0,
+        is_damaged: false,
     });
     let shared = Arc::new(SharedState {
         options: Arc::new(options),
@@ -147,9 +151,11 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
     });
     let worker = shared.spawn("worker", |shared, site| worker::run::<A>(shared, site, volume))?;
     let pool = shared.spawn("pool", worker::pool::<A>)?;
-    shared.spawn("beat", link::beat)?;
+    let awaiting = worker.clone();
+    shared.spawn("beat", move |shared, site| link::beat(shared, site, &awaiting))?;
     shared.spawn("watch", link::watch)?;
     shared.spawn("archiver", archiver::run::<A>)?;
+    shared.spawn("scrub", scrub::run::<A>)?;
     shared.spawn("status", status::serve::<A>)?;
     let (mut event, mut effects) = (Event::Tick, Vec::new());
     loop {
@@ -179,10 +185,10 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
                     pool.superseded.store(true, Ordering::SeqCst);
                 }),
                 Effect::Announce(report) => shared.post(|latest| {
-                    // The archiver maintains this field.
-                    let backup_error = latest.report.take().and_then(|old| old.backup_error);
+                    // The archiver maintains these fields.
+                    let Report { backup_error, backup_ms, .. } = latest.report.take().unwrap_or_default();
                     latest.report =
-                        Some(Report { backup_error, applies_settings: true, can_replicate: true, ..report });
+                        Some(Report { backup_error, backup_ms, applies_settings: true, can_replicate: true, ..report });
                 }),
                 Effect::Propose(revision, state) => {
                     shared.post(|latest| latest.proposal = (latest.proposal.0 + 1, Some((revision, state))))

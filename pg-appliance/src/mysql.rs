@@ -13,7 +13,7 @@ use pg_appliance_core::archive::Backup;
 use pg_appliance_core::{Commits, Health};
 use types::datastore::{Position, View};
 
-use crate::appliance::Appliance;
+use crate::appliance::{Appliance, Scrubbed};
 use crate::archive::Archive;
 use crate::error::{Error, Result, Tried as _};
 use crate::peers;
@@ -25,8 +25,10 @@ mod conf;
 mod copies;
 mod events;
 mod gtid;
+mod keyless;
 mod link;
 mod logs;
+mod memory_tables;
 mod primary;
 mod server;
 mod session;
@@ -207,7 +209,7 @@ impl Appliance for Mysql {
         match &mut self.role {
             // Accounts are not replicated, because a primary creates them while its commits are held.
             Role::Standby(_) => self.credentials(view),
-            Role::Primary(primary) if !self.is_quiet => primary.list_events(&self.site, &mut self.server),
+            Role::Primary(primary) if !self.is_quiet => primary.tend(&self.site, &mut self.server),
             _ => Ok(()),
         }
     }
@@ -262,7 +264,7 @@ impl Appliance for Mysql {
         let generation = self.state().0;
         match (&mut self.role, self.view.clone()) {
             (Role::Primary(_), Some(view)) => self.primary_health(&view),
-            (Role::Standby(standby), Some(view)) => standby.health(&mut self.server, &view, generation),
+            (Role::Standby(standby), Some(view)) => standby.health(&self.site, &mut self.server, &view, generation),
             _ => match self.server.query("select 1") {
                 // A server that refuses another connection is alive.
                 Ok(_) | Err(Error::Refused { .. }) => {
@@ -275,6 +277,10 @@ impl Appliance for Mysql {
 
     fn backup(&mut self, out: &mut dyn Write) -> Result<u64> {
         copies::back_up(&self.site, out).map(|()| 0)
+    }
+
+    fn scrub(&mut self, pace: &mut dyn Write) -> Result<Scrubbed> {
+        Scrubbed::of_program(copies::read_all(&self.site, pace), "corrupted")
     }
 
     fn restore(&mut self, archive: &Archive, backup: &Backup, _: Option<u64>, dir: &Path) -> Result<()> {

@@ -10,7 +10,7 @@ use pg_appliance_core::{Commits, Health};
 use stdx::Instant;
 use types::datastore::{Phase, Status, View};
 
-use crate::appliance::{Appliance, Shipped};
+use crate::appliance::{Appliance, Scrubbed, Shipped};
 use crate::archive::Archive;
 use crate::error::{Error, Result};
 use crate::limits::COPY_START_WAIT;
@@ -43,8 +43,14 @@ const READER: &str = "app_reader";
 /// The role by which members reach one another.
 const REPLICATOR: &str = "replicator";
 
+/// A file that marks a rewound copy until it has replayed the primary's writes during the rewind. It cannot start without them.
+const REWOUND: &str = "slipway.rewound";
+
 /// A commit that changes nothing.
 const EMPTY_COMMIT: &str = "select pg_logical_emit_message(true, 'slipway', '')";
+
+/// The work that a promotion waits for.
+const REPLAY: &str = "the replay of the log that it has received";
 
 /// Whether a standby has stopped replaying, which it does when its primary's capacity exceeds its own.
 const IS_PAUSED: &str = "case when pg_is_in_recovery() then pg_get_wal_replay_pause_state() = 'paused' else false end";
@@ -110,6 +116,16 @@ impl Postgres {
         Ok(self.site.member_api().call(&api::datastore::VIEW, &[], &())?)
     }
 
+    /// Keep a rewound copy until the next order, unless the members that have the rest of its log are lost.
+    fn await_upstream(&self) -> Result<()> {
+        self.site.wait_for("a primary that has the rest of its log", || {
+            let Ok(view) = self.view() else { return Ok(false) };
+            let Some(state) = &view.state else { return Ok(false) };
+            Ok(view.is_gone(state.primary) && state.sync.is_none_or(|sync| view.is_gone(sync)))
+        })?;
+        Err(Error::CopyLost)
+    }
+
     fn summary(&mut self) -> Result<Rows> {
         let view = self.view()?;
         let desired = Capacity::desired(&view.wanted, self.site.options.memory_bytes);
@@ -118,6 +134,10 @@ impl Postgres {
             .replace(":connections", &desired.connections.to_string())
             .replace(":buffers", &desired.buffer_megabytes.to_string());
         let mut summary = self.server.connect()?.query(&sql)?;
+        // The summary says so if the database was dropped.
+        if let Ok(mut app) = Session::admin(&self.server.socket(), APP, &[]) {
+            summary.rows.extend(app.query(include_str!("postgres/sql/unlogged.sql"))?.rows);
+        }
         if !roles::is_applied(&self.site, &mut self.server, &view)? {
             summary.rows.extend(Rows::named([("pending", "logins".to_owned())]).rows);
         }
@@ -223,7 +243,7 @@ impl Appliance for Postgres {
         self.was_alone |= commits == Commits::Alone;
         self.apply()?;
         if self.server.query("select pg_promote(false) where pg_is_in_recovery()")?.first() == "t" {
-            self.server.wait("not pg_is_in_recovery()")?;
+            self.site.wait_for(REPLAY, || Ok(self.server.query("select pg_is_in_recovery()")?.first() == "f"))?;
         }
         self.server.wait(&format!("current_setting('synchronous_standby_names') = '{}'", self.settings.confirmer()))?;
         match commits {
@@ -240,12 +260,17 @@ impl Appliance for Postgres {
         }
         self.settings.upstream = upstream.map(str::to_owned);
         self.server.signal("standby.signal")?;
+        let rewound = self.server.dir.join(REWOUND);
+        if upstream.is_none() && rewound.exists() {
+            return self.await_upstream();
+        }
         self.apply()?;
+        os::file::remove_if_exists(&rewound)?;
         if upstream.is_some() {
             return Ok(());
         }
         let has_replayed = "exists (select from pg_stat_activity where wait_event = 'RecoveryRetrieveRetryInterval')";
-        self.site.clone().wait(|| {
+        self.site.clone().wait_for(REPLAY, || {
             let [has_replayed, is_paused] = self.server.row(&format!("select {has_replayed}, {IS_PAUSED}"))?;
             if is_paused == "t" {
                 self.resize()?;
@@ -261,8 +286,7 @@ impl Appliance for Postgres {
     fn rewind(&mut self, from: &str, begin: &dyn Fn() -> Result<()>) -> Result<()> {
         self.stop()?;
         copies::rewind(&self.site, from, begin)?;
-        // The copy is consistent only after it has replayed the primary's writes during the rewind.
-        self.replicate(Some(from))
+        self.server.signal(REWOUND)
     }
 
     fn flush(&mut self) -> Result<()> {
@@ -284,6 +308,10 @@ impl Appliance for Postgres {
 
     fn backup(&mut self, out: &mut dyn Write) -> Result<u64> {
         copies::back_up(&self.site, &mut self.server, out)
+    }
+
+    fn scrub(&mut self, pace: &mut dyn Write) -> Result<Scrubbed> {
+        Scrubbed::of_program(copies::read_all(&self.site, &self.server, pace), "checksum error")
     }
 
     fn ship(&mut self, archive: &Archive, epoch: u64, mark_ms: u64) -> Result<Shipped> {

@@ -15,7 +15,7 @@ use pg_appliance_core::window::Window;
 use pg_appliance_core::{Commits, Health};
 use types::datastore::{Kind, Lsn, Position, View};
 
-use crate::appliance::Appliance;
+use crate::appliance::{Appliance, Scrubbed};
 use crate::archive::Archive;
 use crate::error::{Error, Result, Tried as _, refused};
 use crate::limits::{FOLLOWER_SILENCE_MAX, UPSTREAM_SILENCE_MAX};
@@ -115,6 +115,11 @@ fn maxmemory(site: &Site) -> u64 {
     site.options.memory_bytes / 2
 }
 
+/// The largest request to a server of several. While it passes, a standby holds it up to five times.
+fn request_bytes_max(site: &Site) -> u64 {
+    maxmemory(site) / 8 * 3
+}
+
 /// The command for a server that `client` can reach.
 fn server_command(site: &Site, client: &Client) -> Command {
     let mut command = Command::new("redis-server");
@@ -156,7 +161,7 @@ impl Redis {
         command.args(["--protected-mode", "no"]);
         command.args(self.settings.iter().flat_map(|(name, value)| [format!("--{name}"), value.clone()]));
         if self.replicates {
-            let [backlog, buffer] = [64, 8].map(|share| (self.site.options.memory_bytes / share).to_string());
+            let [backlog, buffer] = [64, 4].map(|share| (self.site.options.memory_bytes / share).to_string());
             command.args([
                 "--port",
                 &REPLICATION_PORT.to_string(),
@@ -173,7 +178,9 @@ impl Redis {
                 "--repl-backlog-size",
                 &backlog,
             ]);
+            // The buffer holds the largest request. A standby that overflows it needs a full copy.
             command.args(["--client-output-buffer-limit", "replica", &buffer, "0", "0"]);
+            command.args(["--client-query-buffer-limit", &request_bytes_max(&self.site).to_string()]);
         }
         if let Role::Standby(upstream) = &self.role {
             command.arg("--replicaof").args(source(upstream.as_deref()));
@@ -196,7 +203,7 @@ impl Redis {
             self.server = Some(Program::start(self.command().current_dir(&dir))?);
         }
         let Redis { site, server, client, .. } = self;
-        site.wait(|| {
+        site.wait_for("the loading of its data", || {
             server.as_mut().map_or(Ok(()), Program::check)?;
             Ok(client.call("PING").map_or_else(|error| error.to_string().contains("-BUSY"), |_| true))
         })?;
@@ -411,6 +418,11 @@ impl Appliance for Redis {
         snapshot(&self.site, "backup.rdb", out).map(|()| 0)
     }
 
+    /// Its log has no checksums, so it is written again from the memory.
+    fn scrub(&mut self, _: &mut dyn Write) -> Result<Scrubbed> {
+        self.client.call("BGREWRITEAOF").map(|_| Scrubbed::Intact)
+    }
+
     fn restore(&mut self, archive: &Archive, backup: &Backup, _: Option<u64>, dir: &Path) -> Result<()> {
         archive.read(backup, |content| unpack(content, dir))
     }
@@ -447,6 +459,15 @@ impl Appliance for Redis {
         };
         let all = self.client.call("INFO")?;
         let pairs = client::fields(&all).filter(|(name, _)| wanted.contains(name));
-        Ok(Rows::named(pairs.map(|(name, value)| (name, value.to_owned()))))
+        let mut rows = Vec::from_iter(pairs.map(|(name, value)| (name, value.to_owned())));
+        let refused = number(&all, "client_query_buffer_limit_disconnections");
+        if tool == Tool::Summary && refused > 0 && number(&all, "tcp_port") == u64::from(REPLICATION_PORT) {
+            let limit = types::units::format_size(request_bytes_max(&self.site));
+            let text = format!(
+                "{refused} connections were closed for a request of over {limit}; more `memory` raises that limit"
+            );
+            rows.push(("notice", text));
+        }
+        Ok(Rows::named(rows))
     }
 }

@@ -2,8 +2,8 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use api::keyring::Confidential;
@@ -45,6 +45,8 @@ pub struct Site {
     pub(crate) member: MemberId,
     pub(crate) superseded: Arc<AtomicBool>,
     was_full: Arc<AtomicBool>,
+    /// See [`Site::wait_for`].
+    awaited: Arc<Mutex<Option<&'static str>>>,
 }
 
 impl Site {
@@ -54,6 +56,7 @@ impl Site {
             member: MemberId::default(),
             superseded: Arc::default(),
             was_full: Arc::default(),
+            awaited: Arc::default(),
         }
     }
 
@@ -118,6 +121,20 @@ impl Site {
             );
         }
         Ok(())
+    }
+
+    /// As [`Site::wait`], for work that can take long. The member's report names it meanwhile.
+    pub(crate) fn wait_for(&self, work: &'static str, is_ready: impl FnMut() -> Result<bool>) -> Result<()> {
+        let set = |work| *self.awaited.lock().unwrap_or_else(PoisonError::into_inner) = work;
+        set(Some(work));
+        let outcome = self.wait(is_ready);
+        set(None);
+        outcome
+    }
+
+    /// The work that [`Site::wait_for`] waits for now.
+    pub(crate) fn awaited(&self) -> Option<&'static str> {
+        *self.awaited.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Free and total bytes of the volume's disk.

@@ -3,7 +3,7 @@
 mod chosen;
 mod mysql;
 mod pg;
-pub(super) mod progress;
+pub(crate) mod progress;
 mod redis;
 mod show;
 mod snapshots;

@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use core::time::Duration;
 
 use host_types::datastore::{ClusterState, Lsn, MemberId, Position, Report, Source, View};
 use stdx::Instant;
@@ -70,8 +71,10 @@ pub struct Health {
     pub forks: BTreeMap<u32, Lsn>,
     /// Of a primary: the standbys that receive its log and have responded recently.
     pub followers: BTreeMap<MemberId, Follower>,
-    /// For a standby: the primary's log does not continue this copy, and the engine cannot rewind it.
+    /// For a standby: this copy is damaged, or the primary's log does not continue it and the engine cannot rewind it.
     pub needs_copy: bool,
+    /// For a standby: the estimate of its [`Backlog`](crate::backlog::Backlog).
+    pub backlog: Duration,
     /// Its disk is nearly full.
     pub full: bool,
 }

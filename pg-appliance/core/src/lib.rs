@@ -35,6 +35,7 @@
 extern crate alloc;
 
 pub mod archive;
+pub mod backlog;
 mod event;
 pub mod limits;
 pub mod lineage;

@@ -18,6 +18,12 @@ pub const ASYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// commands that need all members would be refused during it.
 pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a single member holds commits for a first sync that is no longer attached. Holding them makes MariaDB's standbys reconnect.
+pub const REATTACH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The least backlog that a standby reports, and at which a primary does not hand over to it.
+pub const BACKLOG_MIN: Duration = Duration::from_secs(2);
+
 /// How long a sync may receive nothing before it takes over. A primary that could reach any member has replaced it by
 /// then.
 pub const STRANDED_AFTER: Duration = Duration::from_secs(15);

@@ -11,8 +11,8 @@ use stdx::{Instant, Machine};
 
 use crate::event::{Commits, Config, Effect, Event, Health, Outcome};
 use crate::limits::{
-    DOUBLINGS_MAX, FAILURES_MAX, HANDOVER_TIMEOUT, LEASE_MARGIN, PAUSE_TIMEOUT, POSITION_EVERY, PROPOSAL_TIMEOUT,
-    RECONNECT_TIMEOUT, REPAIR_AGAIN, RETRY_FIRST, SYNC_TIMEOUT, TICK,
+    BACKLOG_MIN, DOUBLINGS_MAX, FAILURES_MAX, HANDOVER_TIMEOUT, LEASE_MARGIN, PAUSE_TIMEOUT, POSITION_EVERY,
+    PROPOSAL_TIMEOUT, RECONNECT_TIMEOUT, REPAIR_AGAIN, RETRY_FIRST, SYNC_TIMEOUT, TICK,
 };
 
 mod follower;
@@ -31,6 +31,7 @@ enum Wait {
     Pools,
     Request(u64),
     Async(MemberId),
+    Reattach,
     Silent,
     Stranded,
     Stuck(Lsn),
@@ -49,6 +50,8 @@ pub struct Peer {
     proposal: Option<(u64, ClusterState)>,
     order: u64,
     ordered: Config,
+    /// The generation in which it was ordered.
+    ordered_in: u64,
     outcome: Option<Outcome>,
     failures: u32,
     trouble: Option<String>,
@@ -84,6 +87,7 @@ impl Peer {
             proposal: None,
             order: 0,
             ordered: Config::Fenced,
+            ordered_in: 0,
             outcome: Some(Outcome::Done),
             failures: 0,
             trouble: None,
@@ -204,6 +208,7 @@ impl Peer {
         self.reconnecting =
             self.health.streams.filter(|_| moves).map(|timeline| (timeline, self.now.after(RECONNECT_TIMEOUT)));
         (self.order, self.ordered, self.outcome, self.held_at) = (self.order + 1, config.clone(), None, None);
+        self.ordered_in = self.view.as_ref().and_then(|view| view.state.as_ref()).map_or(0, |state| state.generation);
         if was != (self.is_primary(), matches!(config, Config::Standby(_))) {
             self.health = Health { epoch: self.health.epoch, full: self.health.full, ..Health::default() };
             self.failures = 0;
@@ -231,6 +236,12 @@ impl Peer {
         let state = self.view.as_ref().and_then(|view| view.state.as_ref());
         let (told, at) = &self.announced;
         let reconnecting = self.reconnecting.filter(|(_, until)| self.now < *until && self.failures == 0);
+        let mut backlog_s = None;
+        if self.health.backlog >= BACKLOG_MIN {
+            backlog_s = Some(u32::try_from(self.health.backlog.as_secs()).unwrap_or(u32::MAX));
+        }
+        // A backlog that has only changed within a factor of 1.5 waits for the next report of the position.
+        let is_alike = |(old, new): (u32, u32)| old.abs_diff(new) <= old.min(new) / 2;
         let mut report = Report {
             id: self.me,
             generation: state.map_or(0, |state| state.generation),
@@ -242,10 +253,13 @@ impl Peer {
             leaving: self.leaving,
             full: self.health.full,
             trouble: self.trouble.clone(),
+            backlog_s: if told.backlog_s.zip(backlog_s).is_some_and(is_alike) { told.backlog_s } else { backlog_s },
             ..Report::default()
         };
-        if report != *told || (told.position != self.health.position && self.now.since(*at) >= POSITION_EVERY) {
+        let has_advanced = (told.position, told.backlog_s) != (self.health.position, backlog_s);
+        if report != *told || (has_advanced && self.now.since(*at) >= POSITION_EVERY) {
             report.position = self.health.position;
+            report.backlog_s = backlog_s;
             self.announced = (report.clone(), self.now);
             effects.push(Effect::Announce(report));
         }

@@ -35,7 +35,9 @@ struct Archiver<'a, A> {
     forget_at: Instant,
     /// Backups that began before this time lack a part of their log.
     gap_ms: u64,
-    backup: Option<JoinHandle<()>>,
+    backup: Option<JoinHandle<bool>>,
+    /// The start of the latest backup of this duty's epoch, as of the last check.
+    backup_ms: Option<u64>,
     warnings: Vec<Vec<String>>,
 }
 
@@ -54,6 +56,7 @@ pub(super) fn run<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Resul
         forget_at: Instant::START,
         gap_ms: 0,
         backup: None,
+        backup_ms: None,
         warnings: Vec::new(),
     };
     let mut known = None;
@@ -64,6 +67,7 @@ pub(super) fn run<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Resul
             // Its session may be one with a server that has ended.
             archiver.forget();
             archiver.check_at = Instant::START;
+            archiver.backup_ms = None;
         }
         if let (Some((_, epoch, mark_ms)), Some(view)) = (known, &latest.view) {
             failures.note("the archive", archiver.step(view, epoch, mark_ms));
@@ -72,8 +76,14 @@ pub(super) fn run<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Resul
         let read = |path| std::fs::read_to_string(path).ok().filter(|why| !why.is_empty());
         let error = known.and_then(|_| site.failure_files().into_iter().find_map(read));
         let error = error.map(|why| os::text::printable(&why, OUTPUT_BYTES_MAX));
-        if latest.report.is_some_and(|report| report.backup_error != error) {
-            shared.post(|latest| latest.report.iter_mut().for_each(|report| report.backup_error.clone_from(&error)));
+        let backup_ms = archiver.backup_ms;
+        if latest.report.is_some_and(|report| report.backup_error != error || report.backup_ms != backup_ms) {
+            shared.post(|latest| {
+                if let Some(report) = &mut latest.report {
+                    report.backup_error = error;
+                    report.backup_ms = backup_ms;
+                }
+            });
         }
     }
 }
@@ -87,10 +97,18 @@ impl<A: Appliance> Archiver<'_, A> {
     }
 
     fn step(&mut self, view: &types::datastore::View, epoch: u64, mark_ms: u64) -> Result<()> {
-        let is_idle = self.backup.as_ref().is_none_or(JoinHandle::is_finished);
+        if let Some(ended) = self.backup.take_if(|thread| thread.is_finished())
+            && ended.join().expect("a panic aborts")
+        {
+            self.check_at = Instant::START;
+        }
+        let is_idle = self.backup.is_none();
         let checks = is_idle && os::clock::now() >= self.check_at && view.serving().is_some();
         let last =
             if checks { self.archive.backups()?.into_iter().rfind(|backup| backup.epoch == epoch) } else { None };
+        if checks {
+            self.backup_ms = last.as_ref().map(|backup| backup.begun_ms);
+        }
         if checks && (last.is_none() || os::clock::now() >= self.forget_at) {
             // The archive may have moved, or have lost objects.
             self.forget();
@@ -119,8 +137,9 @@ impl<A: Appliance> Archiver<'_, A> {
         let history = view.wanted.history;
         let body = move || {
             let mut failures = FailureLog::default();
-            failures.note("the backup", back_up::<A>(&site, history, epoch));
+            let made = failures.note("the backup", back_up::<A>(&site, history, epoch));
             failures.keep(&site.failure_files()[1]);
+            made.is_some()
         };
         self.backup = Some(os::thread::spawn("backup", body).tried("start a thread")?);
         Ok(())

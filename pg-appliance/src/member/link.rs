@@ -13,7 +13,7 @@ use crate::site::{self, Site};
 
 /// Renew the lease, and send reports and proposals. They are sequential, because a proposal is guarded by the row that
 /// a report changes.
-pub(super) fn beat(shared: &Arc<SharedState>, site: &Site) -> Result<()> {
+pub(super) fn beat(shared: &Arc<SharedState>, site: &Site, worker: &Site) -> Result<()> {
     let (member_api, run, mut failures) =
         (site.member_api().timeout(Some(MEMBER_API_TIMEOUT)), shared.run, FailureLog::default());
     let (mut told, mut proposed, mut first) = (None, 0, None::<LeaseRenewal>);
@@ -27,7 +27,8 @@ pub(super) fn beat(shared: &Arc<SharedState>, site: &Site) -> Result<()> {
             // The machine sends it again until the record has changed.
             let _ = member_api.call(&PROPOSE, &[], &Proposal { run, revision, state });
         }
-        let (sent, Some(report)) = (os::clock::now(), current.clone()) else { continue };
+        let (sent, Some(mut report)) = (os::clock::now(), current.clone()) else { continue };
+        report.waits_for = worker.awaited().map(str::to_owned);
         match failures.note("the lease", member_api.call(&BEAT, &[], &Beat { run, report }).map_err(Error::from)) {
             Some(kept) => {
                 first.take_if(|first| first.lease != kept.lease);

@@ -54,6 +54,11 @@ pub(super) fn run<A: Appliance>(shared: &SharedState, site: &Site, volume: Volum
                 Err(error) => worker.fail(&error)?,
             };
         }
+        let mut is_damaged = latest.is_damaged;
+        if is_damaged && outcome == Outcome::Done && matches!(config, Config::Copied(..)) {
+            is_damaged = false;
+            shared.post(|latest| latest.is_damaged = false);
+        }
         let (now, full, mut health) = (os::clock::now(), site.is_full(), Health::default());
         hurry_until = if is_new { now.after(HURRY_FOR) } else { hurry_until };
         if outcome == Outcome::Done && matches!(config, Config::Primary(_) | Config::Yielding(_) | Config::Standby(_)) {
@@ -70,6 +75,7 @@ pub(super) fn run<A: Appliance>(shared: &SharedState, site: &Site, volume: Volum
                 Err(error) => outcome = worker.fail(&error)?,
             }
         }
+        health.needs_copy |= is_damaged;
         let epoch = worker.volume.epoch;
         let position = health.position.zip(epoch).map(|(position, epoch)| Position { epoch, ..position });
         shared.tell(Event::Database(order, outcome.clone(), Health { epoch, position, full, ..health }));
@@ -81,6 +87,9 @@ impl<A: Appliance> Worker<'_, A> {
         let why = os::text::chain(error);
         log::warn!(error:% = why; "the database has failed");
         self.appliance.fence();
+        if matches!(error, Error::CopyLost) {
+            self.volume.unfinish()?;
+        }
         if self.volume.is_unfinished() { Err(Error::CopyLost) } else { Ok(Outcome::Failed(why)) }
     }
 
@@ -116,7 +125,11 @@ impl<A: Appliance> Worker<'_, A> {
             Config::Yielding(sync) => appliance.promote(Commits::Confirmed(*sync)).and_then(|()| appliance.flush()),
             Config::Standby(upstream) => appliance.replicate(upstream.as_deref()),
             Config::Provisioned(epoch, source) => self.provision(view, *epoch, *source),
-            Config::Rewound(from) => appliance.rewind(from, &|| volume.unfinish()).and_then(|()| volume.finish()),
+            Config::Rewound(from) => {
+                appliance.rewind(from, &|| volume.unfinish())?;
+                volume.finish()?;
+                appliance.replicate(Some(from))
+            }
             Config::Copied(from, epoch, spare) => {
                 appliance.fence();
                 if *spare == Spare::Yes {

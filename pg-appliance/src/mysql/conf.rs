@@ -32,7 +32,11 @@ pub(super) const FIXED: [&str; 10] = [
 
 /// Options of a server that has a binary log. It waits for a confirmation for about ten years, and so never falls back to
 /// asynchronous replication. A standby that lags by more than the retained log is copied again.
-pub(super) const REPLICATION: [&str; 22] = [
+///
+/// By default MariaDB keeps every binary log while no replica is connected, and none connects to an async. A standby whose relay
+/// log is at its limit receives nothing, so commits wait for a sync that far behind. `flush` syncs MyISAM's writes, which a
+/// standby would otherwise lose in a power cut while it kept their positions.
+pub(super) const REPLICATION: [&str; 25] = [
     "log-bin=binlog",
     "relay-log=relay",
     "sync-binlog=1",
@@ -40,6 +44,9 @@ pub(super) const REPLICATION: [&str; 22] = [
     "binlog-annotate-row-events=0",
     "max-binlog-size=64M",
     "max-binlog-total-size=512M",
+    "slave-connections-needed-for-purge=0",
+    "relay-log-space-limit=512M",
+    "flush",
     "binlog-expire-logs-seconds=86400",
     "log-bin-trust-function-creators",
     "log-slave-updates",
@@ -90,6 +97,8 @@ pub(super) fn variables(memory_bytes: u64, chosen: &Map) -> Vec<(&'static str, S
         setting("innodb_lock_wait_timeout", "50".into()),
         ("sql_mode", setting("sql_mode", modes.into()).1.replace("none", "")),
         setting("transaction_isolation", "REPEATABLE-READ".into()),
+        // MySQL has no such check, so its apps do not retry error 1020.
+        setting("innodb_snapshot_isolation", "off".into()),
         setting("event_scheduler", "on".into()),
         ("require_secure_transport", setting("require_tls", "off".into()).1),
     ]

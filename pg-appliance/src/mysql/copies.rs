@@ -7,7 +7,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 
 use super::batch::{self, Pipe};
-use super::session::Session;
+use super::session::{Session, identifier};
 use super::{ADMIN, conf, temp_dir};
 use crate::error::{Result, Tried as _, refused};
 use crate::program::Program;
@@ -70,17 +70,22 @@ fn size(path: &Path) -> u64 {
     }
 }
 
-pub(super) fn back_up(site: &Site, out: &mut dyn Write) -> Result<()> {
+/// Write the files of the running server as a stream. The program verifies the checksum of each InnoDB page.
+pub(super) fn read_all(site: &Site, out: &mut dyn Write) -> Result<()> {
     let temp_dir = temp_dir(site)?;
     let mut backup = command("mariadb-backup", &site.database());
     backup.args(["--backup", "--stream=mbstream", "--innodb-use-native-aio=0", "--skip-ssl", "--user", ADMIN]);
     backup.arg("--socket").arg(super::socket(site)).arg("--target-dir").arg(&temp_dir).arg("--tmpdir").arg(&temp_dir);
+    batch::run(site, &mut backup, Pipe::To(out))
+}
+
+pub(super) fn back_up(site: &Site, out: &mut dyn Write) -> Result<()> {
     if site.need_space(2 * size(&site.database())).is_err() {
-        return batch::run(site, &mut backup, Pipe::To(out));
+        return read_all(site, out);
     }
     // Commits wait while the last files are written, so a slow archive must not be the destination.
     let mut file = batch::scratch_file(site)?;
-    batch::run(site, &mut backup, Pipe::To(&mut file))?;
+    read_all(site, &mut file)?;
     file.rewind().and_then(|()| std::io::copy(&mut file, out)).map(drop).tried("write the backup")
 }
 
@@ -103,7 +108,7 @@ pub(super) fn verify(site: &Site, dir: &Path) -> Result<String> {
         let mut own_tables = 0;
         let mut own_rows = 0;
         for table in &tables {
-            let name = Vec::from_iter(table.iter().map(|part| format!("`{}`", part.replace('`', "``")))).join(".");
+            let name = Vec::from_iter(table.iter().map(|part| identifier(part))).join(".");
             let damaged = |why: &str| refused("MariaDB", format!("table {name} is damaged: {why}"));
             // The columns are the table, the operation, the kind of message and its text.
             let messages = query(&format!("check table {name} extended"))?;

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use super::Server;
-use super::session::Session;
+use super::session::{Session, identifier};
 use crate::error::Result;
 
 /// Run on each member, without the binary log.
@@ -37,9 +37,9 @@ pub(super) fn adopt(server: &mut Server) -> Result<()> {
     )?;
     for row in &found.rows {
         let [user, database, name, status] = row.as_slice() else { continue };
-        let [database, name] = [database, name].map(|part| part.replace('`', "``"));
+        let [database, name] = [database, name].map(|part| identifier(part));
         // Without the definer, the event would run as the administrator.
-        if let Err(error) = server.query(&format!("alter definer = {user} event `{database}`.`{name}` {status}")) {
+        if let Err(error) = server.query(&format!("alter definer = {user} event {database}.{name} {status}")) {
             log::warn!(event:% = name, error:% = error; "a scheduled event was not taken over");
         }
     }

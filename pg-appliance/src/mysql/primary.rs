@@ -8,8 +8,9 @@ use types::datastore::{Lsn, Position, Status, View};
 
 use super::gtid::Gtid;
 use super::link::Downlinks;
+use super::memory_tables::Conversions;
 use super::server::write_role;
-use super::{Server, events, logs, standby};
+use super::{Server, events, keyless, logs, standby};
 use crate::error::{Result, Tried as _};
 use crate::limits::COPY_START_WAIT;
 use crate::site::Site;
@@ -24,12 +25,14 @@ pub(super) struct Primary {
     blocked_since: Option<Instant>,
     /// The thread that last wrote the list of disabled events.
     listing: Option<JoinHandle<Result<()>>>,
+    conversions: Conversions,
 }
 
 impl Primary {
     /// Turn a server that was just started, or was a standby, into a read-only primary.
     pub(super) fn start(site: &Site, server: &mut Server, generation: u32) -> Result<Primary> {
         standby::drain(site, server)?;
+        keyless::drop_all(site, server)?;
         write_role(&site.database(), "primary")?;
         let was_standby = server.query(&format!("select @@global.server_id <> {generation}"))?.first() == "1";
         server.query(&format!("set global server_id = {generation}, slave_parallel_threads = 0"))?;
@@ -43,7 +46,13 @@ impl Primary {
             }
         }
         events::adopt(server)?;
-        Ok(Primary { generation, commits: None, blocked_since: None, listing: None })
+        Ok(Primary {
+            generation,
+            commits: None,
+            blocked_since: None,
+            listing: None,
+            conversions: Conversions::default(),
+        })
     }
 
     /// After this returns, commits are acknowledged only as `commits` allows.
@@ -104,8 +113,16 @@ impl Primary {
         })
     }
 
+    /// Prepare what a standby needs in order to take over.
+    pub(super) fn tend(&mut self, site: &Site, server: &mut Server) -> Result<()> {
+        if matches!(self.commits, Some(Commits::Confirmed(_))) {
+            self.conversions.tend(site, server)?;
+        }
+        self.list_events(site, server)
+    }
+
     /// Bring the list of disabled events up to date, on a thread that may wait for the sync.
-    pub(super) fn list_events(&mut self, site: &Site, server: &mut Server) -> Result<()> {
+    fn list_events(&mut self, site: &Site, server: &mut Server) -> Result<()> {
         if let Some(ended) = self.listing.take_if(|thread| thread.is_finished()) {
             ended.join().expect("a panic aborts")?;
         }

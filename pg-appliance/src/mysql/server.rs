@@ -8,9 +8,10 @@ use nix::sys::signal::Signal;
 use os::file::Durability;
 
 use super::gtid::Gtid;
+use super::keyless::Indexing;
 use super::session::Session;
 use super::{conf, events, logs, socket};
-use crate::error::{Result, Tried as _};
+use crate::error::{Error, Result, Tried as _};
 use crate::peers::REPLICATOR;
 use crate::program::{Program, signal_all_in};
 use crate::site::Site;
@@ -43,11 +44,12 @@ pub(super) struct Server {
     session: Option<Session>,
     /// Whether the running server has a binary log.
     pub(super) replicates: bool,
+    pub(super) indexing: Indexing,
 }
 
 impl Server {
     pub(super) fn new(site: &Site) -> Server {
-        Server { site: site.clone(), program: None, session: None, replicates: false }
+        Server { site: site.clone(), program: None, session: None, replicates: false, indexing: Indexing::default() }
     }
 
     pub(super) fn conf_file(&self) -> PathBuf {
@@ -68,8 +70,8 @@ impl Server {
     }
 
     /// The same without a timeout, for a statement that waits for replicated work.
-    pub(super) fn execute(&mut self, sql: &str) -> Result<()> {
-        self.with_session(|session, site| session.query_without_timeout(site, sql)).map(drop)
+    pub(super) fn execute(&mut self, sql: &str) -> Result<Rows> {
+        self.with_session(|session, site| session.query_without_timeout(site, sql))
     }
 
     fn with_session(&mut self, work: impl FnOnce(&mut Session, &Site) -> Result<Rows>) -> Result<Rows> {
@@ -102,14 +104,21 @@ impl Server {
             let id = if let Start::Primary(generation) = start { generation } else { conf::standby_id(&self.site) };
             command.args(conf::REPLICATION.map(|option| format!("--{option}"))).arg(format!("--server-id={id}"));
         }
-        if start == Start::Standby && role.as_deref() == Some("primary") {
+        let is_deposed = start == Start::Standby && role.as_deref() == Some("primary");
+        if is_deposed {
             // The recovery rolls back the commits that still waited for the sync, which spares a new copy. The server refuses to start
             // if it cannot, so this is tried once.
             write_role(&dir, "standby")?;
             command.arg("--init-rpl-role=SLAVE");
         }
         let mut program = Program::start(&mut command)?;
-        self.session = Some(Session::wait_for(&self.site, &mut program, &socket(&self.site))?);
+        self.indexing = Indexing::default();
+        let session = Session::wait_for(&self.site, &mut program, &socket(&self.site));
+        if is_deposed && matches!(session, Err(Error::Superseded)) {
+            // It has not refused, so the next start tries again.
+            write_role(&dir, "primary")?;
+        }
+        self.session = Some(session?);
         if self.replicates {
             self.prepare(first)?;
         }

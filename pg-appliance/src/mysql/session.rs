@@ -53,7 +53,7 @@ impl Session {
     /// Wait until a starting server has recovered and accepts a session.
     pub(super) fn wait_for(site: &Site, server: &mut Program, socket: &Path) -> Result<Session> {
         let mut session = None;
-        site.wait(|| {
+        site.wait_for("the recovery of its data", || {
             server.check()?;
             session = match Session::open(socket) {
                 Err(Error::Io { .. }) => None,
@@ -85,6 +85,21 @@ impl Session {
         let rows = result_set(&mut self.0);
         self.0.get_ref().set_read_timeout(Some(WATCHDOG)).tried("wait for the database").and(rows)
     }
+}
+
+/// An identifier, quoted.
+pub(super) fn identifier(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// A string literal. It is in hexadecimal, which means the same in every SQL mode.
+pub(super) fn literal(text: &str) -> String {
+    let digits = String::from_iter(
+        text.bytes()
+            .flat_map(|byte| [byte >> 4, byte & 15])
+            .map(|digit| char::from_digit(digit.into(), 16).expect("half a byte is a digit")),
+    );
+    format!("_utf8mb4 x'{digits}'")
 }
 
 /// Read a packet's payload. An error packet becomes an error.

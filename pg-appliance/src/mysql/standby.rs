@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use pg_appliance_core::Health;
+use pg_appliance_core::backlog::Backlog;
 use stdx::Instant;
-use types::datastore::View;
+use types::datastore::{Lsn, View};
 
 use super::gtid::Gtid;
+use super::keyless::{self, Progress as Indexed};
 use super::link::{Progress, Uplink};
 use super::{Server, logs};
 use crate::error::{Result, Tried as _, refused};
@@ -25,6 +27,12 @@ const NOT_IN_LOG: [&str; 2] = ["1236", "1743"];
 /// Threads that apply the transactions which the primary committed together.
 const APPLIERS: u32 = 4;
 
+/// The backlog at which a search of a table without a key is abandoned for an index.
+const INDEX_AFTER: Duration = Duration::from_secs(1);
+
+/// The starts of the applier within one [`drain`]. Each table without a key can take one.
+const DRAIN_STARTS_MAX: u32 = 200;
+
 /// The row of `SHOW SLAVE STATUS`.
 struct Status(api::controller::Rows);
 
@@ -42,49 +50,86 @@ impl Status {
         self.get("Slave_SQL_Running") == "Yes"
     }
 
+    /// Whether it has stopped receiving until the applier has made room in the relay log.
+    fn is_at_limit(&self) -> bool {
+        self.get("Slave_IO_State").contains("relay log space")
+    }
+
+    /// The time since the primary began the statement that is being applied.
+    fn age(&self) -> Duration {
+        Duration::from_secs(self.get("Seconds_Behind_Master").parse().unwrap_or(0))
+    }
+
     /// The last complete transaction in the relay log.
     fn received(&self) -> Gtid {
         Gtid::latest(self.get("Gtid_IO_Pos"))
     }
 }
 
-fn wait_until_applied(site: &Site, server: &mut Server, last: Gtid) -> Result<()> {
-    site.wait(|| {
+/// Wait until the applier has committed `last`. Returns false if it was stopped for a change of indexes, and has to begin again.
+fn wait_until_applied(site: &Site, server: &mut Server, last: Gtid) -> Result<bool> {
+    let began = os::clock::now();
+    let mut has_applied = false;
+    site.wait_for("the transactions that it has received to be applied", || {
         let status = Status::read(server)?;
-        match server.position()? >= last {
-            false if !status.applies() => {
-                // The server's message may have a tenant's values, and is in its log.
-                Err(refused("MariaDB", format!("a transaction failed with error {}", status.get("Last_SQL_Errno"))))
-            }
-            has_applied => Ok(has_applied),
+        has_applied = server.position()? >= last;
+        if has_applied {
+            return Ok(true);
         }
-    })
+        if !status.applies() {
+            if keyless::drop_all(site, server)? {
+                return Ok(true);
+            }
+            // The server's message may have a tenant's values, and is in its log.
+            return Err(refused(
+                "MariaDB",
+                format!("a transaction failed with error {}", status.get("Last_SQL_Errno")),
+            ));
+        }
+        if os::clock::now().since(began) < INDEX_AFTER {
+            return Ok(false);
+        }
+        keyless::start(site, server)
+    })?;
+    Ok(has_applied)
+}
+
+/// Stop receiving, and start to apply what is left. Returns the last complete transaction, unless that is applied already.
+fn apply_rest(site: &Site, server: &mut Server) -> Result<Option<Gtid>> {
+    let status = Status::read(server)?;
+    if status.applies() && status.get("Using_Gtid") == "Slave_Pos" {
+        server.execute("stop slave io_thread")?;
+        return Ok(Some(Status::read(server)?.received()));
+    }
+    server.execute("stop slave")?;
+    let applied = server.position()?;
+    let Some(backlog) = logs::backlog(&site.database(), applied).tried("read the relay log")? else { return Ok(None) };
+    log::info!(from:% = applied, to:% = backlog.last; "applying transactions that were received before a stop");
+    // The server crashes if it applies in parallel without having connected.
+    server.execute("set global slave_parallel_threads = 0")?;
+    server.execute(&format!(
+        "change master to master_host = 'localhost', master_use_gtid = no, relay_log_file = '{}', relay_log_pos = {}",
+        backlog.file, backlog.offset
+    ))?;
+    server.execute("start slave sql_thread")?;
+    Ok(Some(backlog.last))
 }
 
 /// Stop receiving, apply every complete transaction in the relay logs, and remove those logs. The uplink must be closed.
 pub(super) fn drain(site: &Site, server: &mut Server) -> Result<()> {
-    let status = Status::read(server)?;
-    if status.applies() && status.get("Using_Gtid") == "Slave_Pos" {
-        server.execute("stop slave io_thread")?;
-        let last = Status::read(server)?.received();
-        wait_until_applied(site, server, last)?;
-    } else {
-        server.execute("stop slave")?;
-        let applied = server.position()?;
-        if let Some(backlog) = logs::backlog(&site.database(), applied).tried("read the relay log")? {
-            log::info!(from:% = applied, to:% = backlog.last; "applying transactions that were received before a stop");
-            // The server crashes if it applies in parallel without having connected.
-            server.execute("set global slave_parallel_threads = 0")?;
-            server.execute(&format!(
-                "change master to master_host = 'localhost', master_use_gtid = no, relay_log_file = '{}', relay_log_pos = {}",
-                backlog.file, backlog.offset
-            ))?;
-            server.execute("start slave sql_thread")?;
-            wait_until_applied(site, server, backlog.last)?;
+    // Dropping the indexes after a failure can lead to building them again, and to the same failure.
+    for _ in 0..DRAIN_STARTS_MAX {
+        site.wait_for("an index of a table without a key", || Ok(server.indexing.poll()? != Indexed::Running))?;
+        let is_drained = match apply_rest(site, server)? {
+            Some(last) => wait_until_applied(site, server, last)?,
+            None => true,
+        };
+        if is_drained {
+            server.execute("stop slave")?;
+            return server.execute("reset slave all").map(drop);
         }
     }
-    server.execute("stop slave")?;
-    server.execute("reset slave all")
+    Err(refused("MariaDB", "the transactions that it has received keep failing"))
 }
 
 /// The state of a member that follows an upstream, or waits for one.
@@ -93,6 +138,7 @@ pub(super) struct Standby {
     upstream: Option<(String, Uplink)>,
     restart_at: Option<Instant>,
     errors: u32,
+    backlog: Backlog,
 }
 
 impl Standby {
@@ -112,20 +158,37 @@ impl Standby {
         Ok(Standby { upstream: Some((address.to_owned(), uplink)), ..Standby::default() })
     }
 
-    pub(super) fn health(&mut self, server: &mut Server, view: &View, generation: u32) -> Result<Health> {
+    pub(super) fn health(&mut self, site: &Site, server: &mut Server, view: &View, generation: u32) -> Result<Health> {
         let replayed = server.position()?;
         let mut health = Health { position: Some(replayed.position()), ..Health::default() };
         let Some((address, uplink)) = &self.upstream else { return Ok(health) };
+        let indexed = server.indexing.poll()?;
         let status = Status::read(server)?;
-        if !status.applies() {
+        let now = os::clock::now();
+        health.backlog =
+            self.backlog.observe(now, Lsn(status.received().sequence), Lsn(replayed.sequence), status.age());
+        // A start of either thread while both are stopped would discard the relay log.
+        let receives = status.get("Slave_IO_Running") != "No";
+        if indexed == Indexed::Running {
+            if !receives {
+                return Ok(health);
+            }
+        } else if status.applies() {
+            if receives && health.backlog >= INDEX_AFTER {
+                keyless::start(site, server)?;
+            }
+        } else if (indexed == Indexed::Ended || keyless::drop_all(site, server)?)
+            && Status::read(server)?.get("Slave_IO_Running") != "No"
+        {
+            server.query("start slave sql_thread")?;
+        } else {
             // The shell restarts the server, which tries the transaction again.
             return Err(refused("MariaDB", format!("replication stopped with error {}", status.get("Last_SQL_Errno"))));
         }
-        let now = os::clock::now();
         match status.get("Slave_IO_Running") {
             "Yes" => {
                 uplink.report(Progress { flushed: status.received(), replayed })?;
-                health.streams = uplink.is_streaming().then_some(generation);
+                health.streams = (uplink.is_streaming() || status.is_at_limit()).then_some(generation);
             }
             "No" if self.restart_at.is_none_or(|at| now >= at) => {
                 // Another standby may only be behind, and so may a member that is still becoming primary.

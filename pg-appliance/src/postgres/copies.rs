@@ -69,10 +69,15 @@ pub(super) fn rewind(site: &Site, from: &str, begin: &dyn Fn() -> Result<()>) ->
     Program::run(site, command(site, &dir, "pg_rewind").args(["--target-pgdata=.", "--source-server", &source]))
 }
 
+/// Write the files of the running server as a tar. The server verifies the checksum of each page.
+pub(super) fn read_all(site: &Site, server: &Server, out: &mut dyn Write) -> Result<()> {
+    let flags = "--pgdata=- --format=tar --wal-method=none --checkpoint=fast --no-manifest --host";
+    Program::read(site, command(site, &server.dir, "pg_basebackup").args(flags.split(' ')).arg(&server.run_dir), out)
+}
+
 pub(super) fn back_up(site: &Site, server: &mut Server, out: &mut dyn Write) -> Result<u64> {
     let (_, begun) = health::position(server)?;
-    let flags = "--pgdata=- --format=tar --wal-method=none --checkpoint=fast --no-manifest --host";
-    Program::read(site, command(site, &server.dir, "pg_basebackup").args(flags.split(' ')).arg(&server.run_dir), out)?;
+    read_all(site, server, out)?;
     // Once the sync has a later commit, the backup is of the history that lasts.
     server.connect()?.query(&format!("set synchronous_commit = on; {EMPTY_COMMIT}"))?;
     let ((_, ended), end) = (health::position(server)?, os::clock::now().after(10 * BACKUP_CHECK_INTERVAL));

@@ -1,7 +1,9 @@
 //! Health checks of a running server.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use pg_appliance_core::backlog::Backlog;
 use pg_appliance_core::{Follower, Health};
 use stdx::Instant;
 use stdx::IntoTree as _;
@@ -19,6 +21,7 @@ const FORKS_MAX: usize = 32;
 pub(super) struct Watch {
     knock_at: Option<Instant>,
     receiver: String,
+    backlog: Backlog,
     /// Each follower's last reply, by its own clock, and when that was first seen by ours.
     answers: BTreeMap<MemberId, (String, Instant)>,
 }
@@ -50,8 +53,11 @@ impl Watch {
                 return Err(error);
             }
         }
-        let [is_standby, replayed, receiver, receives] = server.row(
-            "select pg_is_in_recovery(), pg_last_wal_replay_lsn(), pid, case status when 'streaming' then received_tli end \
+        // A standby that waits for the rest of a record has applied all that it can.
+        let [is_standby, replayed, receiver, receives, is_idle] = server.row(
+            "select pg_is_in_recovery(), pg_last_wal_replay_lsn(), pid, case status when 'streaming' then received_tli end, \
+             exists (select from pg_stat_get_activity(null) where backend_type = 'startup' \
+             and wait_event in ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')) \
              from pg_stat_get_wal_receiver()",
         )?;
         // Queried second, because a position on a new timeline paired with the old timeline would look diverged.
@@ -61,7 +67,10 @@ impl Watch {
             // A standby that is refused the log it requests briefly reports that it is streaming.
             let lasts = std::mem::replace(&mut self.receiver, receiver) == self.receiver;
             let streams = receives.parse().ok().filter(|_| lasts);
-            return Ok(Health { position: at(replayed.parse().unwrap_or_default()), streams, ..Health::default() });
+            let replayed = replayed.parse().unwrap_or_default();
+            let received = if is_idle == "t" { replayed } else { flushed };
+            let backlog = self.backlog.observe(now, received, replayed, Duration::ZERO);
+            return Ok(Health { position: at(replayed), streams, backlog, ..Health::default() });
         }
         let forks = forks(server, timeline)?.into_iter().rev().take(FORKS_MAX).into_map();
         Ok(Health { position: at(flushed), forks, followers: self.followers(server, now)?, ..Health::default() })

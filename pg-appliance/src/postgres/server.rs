@@ -97,6 +97,7 @@ impl Server {
 
     /// Start the server and wait until it accepts connections.
     pub(super) fn start(&mut self) -> Result<()> {
+        let site = self.site.clone();
         let lock = self.dir.join("postmaster.pid");
         if self.postmaster.is_none() {
             let version = version(&self.dir);
@@ -118,7 +119,8 @@ impl Server {
         // Once it has written any state, a reload signal cannot kill it.
         let _ =
             os::clock::wait_for(crate::limits::WATCHDOG, || (state().is_some() || self.check().is_err()).then_some(()));
-        self.site.clone().wait(|| self.check().map(|()| state().as_deref() == Some("ready")))
+        let is_ready = || self.check().map(|()| state().as_deref() == Some("ready"));
+        site.wait_for("the recovery of its data", is_ready)
     }
 
     /// Fail if it was started and has ended.

@@ -27,10 +27,15 @@ pub(super) fn members(view: &View) -> Vec<Vec<String>> {
             || [state.primary].into_iter().chain(state.sync).chain(state.deposed.clone()).find(|id| id.seat == *number);
         let role = report.map(|report| report.id).or_else(known).map_or("-", |id| state.role_of(id));
         let trouble = report.and_then(|report| report.trouble.as_deref()?.lines().last());
+        let waits_for = report.and_then(|report| Some(format!("waits for {}", report.waits_for.as_ref()?)));
+        let backlog =
+            report.and_then(|report| Some(format!("needs about {} s to apply its backlog", report.backlog_s?)));
         let notes = [
             seat.leaving.then_some("leaving"),
             report.filter(|report| report.full).map(|_| "disk nearly full"),
             trouble,
+            waits_for.as_deref(),
+            backlog.as_deref(),
         ];
         let notes = os::text::printable(&Vec::from_iter(notes.into_iter().flatten()).join("; "), 800);
         vec![
@@ -49,7 +54,7 @@ pub(super) fn failed(view: &View, why: &str) -> anyhow::Error {
     Fault::DatastoreFailed.error(format!("{}: {}", view.wanted.name, os::text::plain(why))).hint(hint).into()
 }
 
-pub(super) fn follow(
+pub(crate) fn follow(
     follower: &Follower,
     controller: &Client,
     path: &[&str],

@@ -159,6 +159,7 @@ pub(super) const MYSQL: Engine = Engine {
         setting("innodb_lock_wait_timeout", SettingValues::Seconds(1, 86_400)),
         setting("sql_mode", SettingValues::AnyOf(SQL_MODES)),
         setting("transaction_isolation", SettingValues::OneOf(ISOLATION_LEVELS)),
+        setting("innodb_snapshot_isolation", SettingValues::Switch),
         setting("event_scheduler", SettingValues::Switch),
         setting("require_tls", SettingValues::Switch),
     ]),

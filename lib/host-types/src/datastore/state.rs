@@ -181,6 +181,15 @@ pub struct Report {
     /// For a primary, the reason why its log is not archived or its last backup failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_error: Option<String>,
+    /// For a primary, the start of the latest complete backup of its data, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_ms: Option<u64>,
+    /// For a standby that is behind, the estimated seconds that it needs to apply the log that it has received.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backlog_s: Option<u32>,
+    /// The work that a change of its status waits for, completing the sentence "it waits for ...".
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<String>,
     /// Whether it applies additional logins, and the settings for connections, buffers, eviction and notifications. A member that
     /// was started by an older version does not.
     #[serde(skip_serializing_if = "core::ops::Not::not")]

@@ -18,6 +18,11 @@ impl Peer {
         if let Some(config) = view.primary().and_then(|primary| self.repair(view, state, primary)) {
             return (config, None);
         }
+        // The primary may have lost only the store. If it has failed, so does the repair.
+        let is_repairing = matches!(self.ordered, Config::Rewound(_) | Config::Copied(..)) && self.outcome.is_none();
+        if is_repairing && self.ordered_in == state.generation && state.sync != Some(self.me) {
+            return (self.ordered.clone(), None);
+        }
         if self.health.epoch != Some(state.epoch) {
             return (Config::Stopped, None);
         }

@@ -6,7 +6,7 @@ use host_types::datastore::{Action, Cause, ClusterState, Lsn, MemberId, Phase, R
 
 use super::{Decision, Peer, Wait};
 use crate::event::{Commits, Config};
-use crate::limits::{ASYNC_TIMEOUT, HANDOVER_TIMEOUT, NEAR_BYTES, PAUSE_TIMEOUT};
+use crate::limits::{ASYNC_TIMEOUT, HANDOVER_TIMEOUT, NEAR_BYTES, PAUSE_TIMEOUT, REATTACH_TIMEOUT};
 
 /// The commits that a record allows.
 fn commits(state: &ClusterState) -> Config {
@@ -61,6 +61,11 @@ impl Peer {
             return (commits(state), Some(next));
         }
         let heir = self.heir(view, state);
+        let wants_sync = view.wanted.members > 1 || is_leaving(view, self.me.seat);
+        let is_naming_first = wants_sync && state.singleton && self.ordered == Config::Primary(Commits::Held);
+        if is_naming_first && heir.is_none() && !self.lasts(Wait::Reattach, REATTACH_TIMEOUT) {
+            return (Config::Primary(Commits::Held), None);
+        }
         if view.wanted.members == 1 && (heir.is_none() || !is_leaving(view, self.me.seat)) {
             (next.singleton, next.sync, next.source, next.phase) = (true, None, None, Phase::Steady);
             return (commits(state), Some(next));
@@ -168,7 +173,9 @@ impl Peer {
         next.phase = Phase::Steady;
         let own = Report { id: self.me, leaving: self.leaving, full: self.health.full, ..Report::default() };
         let is_better = view.member(sync).is_some_and(|sync| flaws(view, &sync.report) < flaws(view, &own));
-        if !is_better || !self.health.followers.get(&sync).is_some_and(|sync| self.is_near(sync.replayed)) {
+        let has_backlog = view.member(sync).is_some_and(|sync| sync.report.backlog_s.is_some());
+        let is_near = self.health.followers.get(&sync).is_some_and(|sync| self.is_near(sync.replayed));
+        if !is_better || has_backlog || !is_near {
             return (commits(&next), Some(next));
         }
         if self.ordered == Config::Yielding(sync) && self.is_done() {

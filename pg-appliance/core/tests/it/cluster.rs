@@ -76,6 +76,8 @@ pub(crate) struct Cluster {
     pub(crate) trace: Vec<String>,
     pub(crate) order_ms_max: u64,
     pub(crate) upgrades_fail: bool,
+    /// As in MariaDB, standbys reconnect when their primary begins or ceases to wait for one.
+    pub(crate) reconnects: bool,
     cuts: BTreeSet<(u8, u8)>,
     leases: BTreeMap<u8, Lease>,
     serial: u64,
@@ -106,6 +108,7 @@ impl Cluster {
             trace: Vec::new(),
             order_ms_max: 1,
             upgrades_fail: false,
+            reconnects: false,
             cuts: BTreeSet::new(),
             leases: BTreeMap::new(),
             serial: 0,
@@ -395,8 +398,9 @@ impl Cluster {
             return;
         };
         let (id, upstream) = (*id, upstream.unwrap_or(STORE));
-        let theirs =
-            self.reach(seat, upstream).filter(|disk| disk.epoch == own.epoch && own.shared(disk) == own.log.len());
+        let is_closed = self.jobs.get(&upstream).is_some_and(|job| self.world.now() < job.postgres.closed_until);
+        let continues = |disk: &&Disk| disk.epoch == own.epoch && own.shared(disk) == own.log.len();
+        let theirs = if is_closed { None } else { self.reach(seat, upstream).filter(continues) };
         let news = theirs.map(|disk| disk.log[own.log.len()..disk.flushed].to_vec());
         let postgres = &mut self.jobs.get_mut(&seat).unwrap().postgres;
         let disk = postgres.disk.as_mut().unwrap();
@@ -485,8 +489,12 @@ impl Cluster {
     }
 
     fn promote(&mut self, seat: u8, commits: Commits) -> Option<()> {
-        let bug = self.bug;
+        let (bug, reconnects, now) = (self.bug, self.reconnects, self.world.now());
         let postgres = &mut self.job(seat).postgres;
+        if reconnects && (postgres.mode == Mode::Primary(Commits::Alone)) != (commits == Commits::Alone) {
+            postgres.followers.clear();
+            postgres.closed_until = now.after(Duration::from_secs(1));
+        }
         let disk = postgres.disk.as_mut()?;
         if std::mem::take(&mut disk.is_standby) {
             disk.cut(if bug == Some(Bug::HastyPromotion) { disk.replayed } else { disk.log.len() });

@@ -58,6 +58,8 @@ pub(crate) struct Postgres {
     pub(crate) waiting: Vec<(Lsn, u64)>,
     pub(crate) is_rewinding: bool,
     pub(crate) is_full: bool,
+    /// No standby is connected to it before this.
+    pub(crate) closed_until: Instant,
 }
 
 impl Postgres {

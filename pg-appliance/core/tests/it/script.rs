@@ -49,6 +49,31 @@ fn new_cluster_stays_settled_while_a_standby_changes_its_upstream() {
     }
 }
 
+/// The primary is absent from the view while a deposed member rewinds. A second order would cut the rewind short, and lose the copy.
+#[test]
+fn rewind_outlasts_a_primary_that_has_lost_only_the_store() {
+    let mut interrupted = 0;
+    for seed in 0..20 {
+        let mut cluster = Cluster::new(seed);
+        for line in ["given 3", "cut m1 store m2 m3", "wait 20", "freeze", "slow 30", "heal"] {
+            command(&mut cluster, line);
+        }
+        for _ in 0..2_000 {
+            if cluster.job(1).postgres.is_rewinding {
+                break;
+            }
+            cluster.run(Duration::from_millis(100)).unwrap();
+        }
+        let id = cluster.job(1).id;
+        command(&mut cluster, "cut m2 store");
+        command(&mut cluster, "wait 4");
+        interrupted += usize::from(cluster.job(1).postgres.is_rewinding);
+        command(&mut cluster, "wait 40");
+        assert_eq!(cluster.jobs[&1].id, id, "seed {seed}: {:#?}", cluster.trace);
+    }
+    assert!(interrupted > 0, "no rewind lasted beyond the primary's lease");
+}
+
 pub(crate) fn describe(state: &ClusterState) -> String {
     let mut text = format!("{} {:?}: primary m{}", state.generation, state.cause, state.primary.seat);
     let lists: [(&str, &[MemberId]); 3] =
@@ -95,6 +120,8 @@ fn command(cluster: &mut Cluster, line: &str) {
             cluster.view.wanted.seats.get_mut(&first).unwrap().host = format!("h{}", numbers[1]).parse().unwrap()
         }
         "timeout" => cluster.view.wanted.host_timeout_s = Some(first.into()),
+        "reconnecting" => cluster.reconnects = true,
+        "slow" => cluster.order_ms_max = 1_000 * u64::from(first),
         "chain" => cluster.view.wanted.topology = Topology::Chain,
         "freeze" | "thaw" => cluster.view.wanted.frozen = verb == "freeze",
         "switchover" => cluster.ask(Action::Switchover(first)),

@@ -64,6 +64,7 @@ fn story(cluster: &mut Cluster, rng: &mut Rng) -> Verdict {
     });
     cluster.order_ms_max = [20, 400, 3_000][rng.index(3)];
     cluster.view.wanted.topology = [Topology::Star, Topology::Chain][rng.index(2)];
+    cluster.reconnects = rng.chance(1, 3);
     cluster.scale([2, 3, 3, 3, 5][rng.index(5)]);
     let allowed = [0, 1, 1, 9][rng.index(4)];
     let (mut disks, mut was_alone) = (allowed, false);
