@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod alerts;
 pub(crate) mod certificates;
 pub(crate) mod compose;
+pub(crate) mod cut_off;
 pub(crate) mod encryption;
 pub(crate) mod entry;
 pub(crate) mod gateway;

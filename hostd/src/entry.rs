@@ -16,6 +16,7 @@ use types::host::HostState;
 use crate::config::Config;
 
 pub(crate) mod check;
+mod cut_off;
 mod hook;
 pub(crate) mod names;
 

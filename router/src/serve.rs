@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use api::barrier::{Applied, WAIT};
-use api::router::{REQUESTS, TRAFFIC};
+use api::router::{REQUESTS, TRAFFIC, WITHDRAWAL};
+use router_core::Change;
 use rpc::endpoint::{Endpoint, Raw};
 use rpc_server::serve::{LineWriter, Service};
 use serde::Serialize;
@@ -54,6 +55,10 @@ pub(crate) fn service(engine: &Arc<Engine>) -> Service<Engine> {
             let (watcher, (to, tapped)) = (admit(&watchers, route.parent_ref)?, sync_channel(TAPPED_MAX));
             engine.tap(&Tap { route: route.id, to, watcher: Arc::downgrade(&watcher) });
             pass_on(&tapped, out)
+        })
+        .on(&WITHDRAWAL, |engine, _, is_withdrawn| {
+            engine.apply(vec![Change::Withdrawn(is_withdrawn)]);
+            Ok(())
         })
         .on(&ROUTES, |engine, _, (): ()| Ok(engine.routes()))
         .on(&BACKENDS, |engine, _, (): ()| Ok(engine.backends()))

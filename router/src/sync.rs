@@ -169,9 +169,10 @@ fn follow_readiness(follower: &Follower) {
     let mut live = BTreeMap::new();
     for event in follower.watch(&api::entry::LIVE) {
         event.apply(&mut live);
+        let is_ready = follower.host.as_ref().is_some_and(|host| live.contains_key(host.as_str()));
         follower
             .engine
-            .apply(vec![Change::Ready(follower.host.as_ref().is_some_and(|host| live.contains_key(host.as_str())))]);
+            .apply(vec![Change::Ready(is_ready), Change::LiveHosts(Arc::new(live.keys().cloned().collect()))]);
         follower.listed();
     }
 }

@@ -35,6 +35,7 @@ pub(crate) fn zones(status: &EntryStatus, last: &Zones, texts: BTreeSet<(String,
             .map(|host| (format!("{}.{SERVERS_LABEL}", host.id), host.addresses.clone()))
             .into_map(),
         texts,
+        lacks_quorum: false,
     }
 }
 

@@ -20,14 +20,19 @@ use crate::core::entry::{judge_addresses, judge_delegation};
 const NAMES_MAX: usize = 256;
 const THREADS: usize = 32;
 
-pub(crate) fn run(config: &Config, store: &StoreClient) -> Result<DnsCheck> {
-    let status = EntryStatus::read(store)?;
+/// This host's resolver.
+pub(super) fn resolver() -> SocketAddr {
     let resolv_conf = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     // The C library's default.
-    let resolver = parse_resolv_conf(&resolv_conf, Ipv4Addr::UNSPECIFIED.into())
+    parse_resolv_conf(&resolv_conf, Ipv4Addr::UNSPECIFIED.into())
         .first()
         .copied()
-        .unwrap_or((Ipv4Addr::LOCALHOST, 53).into());
+        .unwrap_or((Ipv4Addr::LOCALHOST, 53).into())
+}
+
+pub(crate) fn run(config: &Config, store: &StoreClient) -> Result<DnsCheck> {
+    let status = EntryStatus::read(store)?;
+    let resolver = resolver();
     let mut check = DnsCheck::default();
     for domain in &status.settings.domains {
         let problems = of_delegation(&status, resolver, domain);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use anyhow::Result;
 use api::acme::{CHALLENGES, ChallengeKind};
@@ -20,6 +20,7 @@ use types::Fault;
 
 use super::{IDLE_INTERVAL, RETRY_DELAY};
 use crate::config::Config;
+use crate::core::cut_off::Connection;
 use crate::restart::DNS_PORT;
 
 /// The name of the host's warning about its port.
@@ -31,12 +32,35 @@ const NAME: &str = "name server";
 /// The receiver of warnings, which starts later than the name server.
 pub(crate) type Warnings = Arc<OnceLock<Agent>>;
 
+/// The name server, with the two sources of its answers.
+#[derive(Default)]
+pub(super) struct Answers {
+    server: NameServer,
+    sources: Mutex<(Zones, Connection)>,
+}
+
+impl Answers {
+    fn change(&self, change: impl FnOnce(&mut Zones, &mut Connection)) {
+        let (zones, connection) = &mut *self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        change(zones, connection);
+        self.server.set(connection.zones(zones));
+    }
+
+    fn set_zones(&self, new: &Zones) {
+        self.change(|zones, _| zones.clone_from(new));
+    }
+
+    pub(super) fn set_connection(&self, new: &Connection) {
+        self.change(|_, connection| connection.clone_from(new));
+    }
+}
+
 struct Server {
     config: Config,
     store: StoreClient,
     shutdown: Shutdown,
     warnings: Warnings,
-    answering: NameServer,
+    answers: Arc<Answers>,
     zones: Zones,
     /// The addresses that are bound, each with the signal that closes its sockets.
     bound: BTreeMap<IpAddr, Shutdown>,
@@ -65,13 +89,14 @@ pub(crate) fn start(config: &Config, store: &StoreClient, shutdown: &Shutdown) -
         store: store.clone(),
         shutdown: shutdown.clone(),
         warnings: Warnings::default(),
-        answering: NameServer::default(),
+        answers: Arc::default(),
         zones,
         bound: BTreeMap::new(),
         local: super::public_addresses(config)?.into_iter().chain(uplink).chain([config.reached_at()?]).into_set(),
         public,
     };
     let warnings = Arc::clone(&server.warnings);
+    super::cut_off::follow(config, store, &server.answers, shutdown)?;
     let changed = store.changed_for(NAME, &[SETTINGS.prefix()], shutdown)?;
     os::thread::spawn("names", move || {
         server.run(changed);
@@ -86,7 +111,7 @@ impl Server {
         let mut watches_all = false;
         let mut is_due = true;
         let mut pending = Pending::default();
-        self.answering.set(self.zones.clone());
+        self.answers.set_zones(&self.zones);
         while !self.shutdown.asked() {
             self.bind();
             if !watches_all && !self.zones.domains.is_empty() {
@@ -111,7 +136,7 @@ impl Server {
         }
     }
 
-    /// The reads need a quorum, so a host that is cut off keeps the last answer of all hosts.
+    /// The reads need a quorum, so a host that is cut off keeps the last answer of all hosts, unless `cut_off` withdraws it.
     fn update(&mut self) -> Result<()> {
         if self.zones.domains.is_empty() && EntrySettings::read(&self.store)?.domains.is_empty() {
             return Ok(());
@@ -122,7 +147,7 @@ impl Server {
             (row.value.kind == ChallengeKind::Dns).then(|| (name, trust::dns_proof(&row.value.key_authorization)))
         })?;
         self.zones = crate::core::entry::zones(&status, &self.zones, texts.into_iter().into_set());
-        self.answering.set(self.zones.clone());
+        self.answers.set_zones(&self.zones);
         self.public = status
             .hosts
             .into_iter()
@@ -149,7 +174,7 @@ impl Server {
             }
             let end = Shutdown::new();
             match Sockets::bind(SocketAddr::new(address, DNS_PORT))
-                .and_then(|sockets| self.answering.serve(sockets, &end))
+                .and_then(|sockets| self.answers.server.serve(sockets, &end))
             {
                 Ok(()) => drop(self.bound.insert(address, end)),
                 Err(error) => {

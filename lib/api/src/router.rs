@@ -15,6 +15,8 @@ pub const SERVICE: &str = host_api::services::ROUTER;
 
 /// Get each route's cumulative traffic since the router started. Routes without traffic are omitted.
 pub const TRAFFIC: Endpoint<(), BTreeMap<RouteId, Tally>> = Endpoint::get("/traffic");
+/// Set whether the readiness path fails because the host is cut off. The host's daemon calls it, since the store cannot tell.
+pub const WITHDRAWAL: Endpoint<bool, ()> = Endpoint::put("/withdrawal");
 /// Stream one route's requests as they complete, regardless of its log settings. A slow reader misses some.
 pub const REQUESTS: Endpoint<(), Lines<Access>> = Endpoint::get("/routes/:id/requests");
 

@@ -13,6 +13,9 @@ use crate::app::Map;
 use crate::ranges::Ranges;
 use crate::{ApiError, RouteId, ServiceName};
 
+/// The path, before a host's id, at which a router answers as at its readiness path, unless that host is live too.
+pub const READY_WITHOUT_PATH: &str = "/.well-known/slipway-ready/without/";
+
 /// The domain of the catch-all route.
 pub const ANY_HOST: &str = "*";
 

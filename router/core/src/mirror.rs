@@ -55,6 +55,8 @@ impl Mirror {
             | Change::Challenges(_)
             | Change::Blocked(_)
             | Change::Ready(_)
+            | Change::LiveHosts(_)
+            | Change::Withdrawn(_)
             | Change::Audience(_)
             | Change::Logins(_) => true,
         }

@@ -13,7 +13,7 @@ use stdx::{Instant, Rng};
 use types::app::Share;
 use types::audience::{Admission, Audience};
 use types::login::RETURN_PATH;
-use types::route::Route;
+use types::route::{READY_WITHOUT_PATH, Route};
 use types::{ReleaseId, RouteId, ServiceName};
 
 use crate::queue::Queue;
@@ -75,6 +75,10 @@ pub enum Change {
     Blocked(BTreeSet<ServiceName>),
     /// Whether this router's host takes visitors.
     Ready(bool),
+    /// The ids of all hosts that take visitors.
+    LiveHosts(Arc<BTreeSet<String>>),
+    /// Whether this host is cut off, so that the store's last word on its readiness no longer holds.
+    Withdrawn(bool),
     /// All that is needed to check logins.
     Logins(Arc<Logins>),
     /// The visitors that apps admit, by the apps' ids.
@@ -195,6 +199,9 @@ pub struct RoutingState {
     blocked: BTreeSet<ServiceName>,
     challenges: BTreeMap<String, String>,
     is_ready: bool,
+    is_withdrawn: bool,
+    /// `None` without a store.
+    live_hosts: Option<Arc<BTreeSet<String>>>,
     queue: Queue,
     seen: u64,
     rng: Rng,
@@ -212,6 +219,8 @@ impl RoutingState {
             blocked: BTreeSet::new(),
             challenges: BTreeMap::new(),
             is_ready: true,
+            is_withdrawn: false,
+            live_hosts: None,
             queue,
             seen: 0,
             rng,
@@ -256,6 +265,8 @@ impl RoutingState {
                 self.blocked = services;
             }
             Change::Ready(is_ready) => self.is_ready = is_ready,
+            Change::LiveHosts(hosts) => self.live_hosts = Some(hosts),
+            Change::Withdrawn(is_withdrawn) => self.is_withdrawn = is_withdrawn,
             Change::Logins(logins) => {
                 self.table.logins.borrow_mut().replace(logins);
                 due.has_new_access = true;
@@ -272,7 +283,12 @@ impl RoutingState {
     #[must_use]
     pub fn find(&self, wanted: RouteQuery<'_>) -> Found {
         let entry = match wanted {
-            RouteQuery::Url { path: READINESS, .. } => return Found::Ready(self.is_ready),
+            RouteQuery::Url { path: READINESS, .. } => return Found::Ready(self.is_ready && !self.is_withdrawn),
+            RouteQuery::Url { path, .. } if path.starts_with(READY_WITHOUT_PATH) => {
+                let is_left_out =
+                    self.live_hosts.as_ref().is_some_and(|live| !live.contains(&path[READY_WITHOUT_PATH.len()..]));
+                return Found::Ready(self.is_ready && !self.is_withdrawn && is_left_out);
+            }
             RouteQuery::Url { host, path: RETURN_PATH } => {
                 return self.table.find(host, "/").cloned().map_or(Found::Nothing, Found::Login);
             }

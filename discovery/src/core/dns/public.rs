@@ -5,6 +5,7 @@
 //! | `DOMAIN` | SOA, NS, and the live addresses |
 //! | `HOST.ns.DOMAIN` | the addresses of all name servers, live or not |
 //! | `_acme-challenge.NAME` | TXT, during a challenge |
+//! | `_quorum-ANYTHING.DOMAIN` | the live addresses, or SERVFAIL from a host without a quorum |
 //! | any other name below `DOMAIN` | the live addresses |
 //!
 //! A resolver asks only the name servers whose addresses it has cached, also for the addresses of the others. With all of them under
@@ -20,6 +21,9 @@ use simple_dns::rdata::{NS, RData, SOA, TXT};
 use simple_dns::{CLASS, Label, Name, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 
 use super::{BAD_VERSION_HIGH, Edns, Outcome, Query, Reply, Transport, address_record, header_only, read_query};
+
+/// The start of the names that only a host with a quorum answers. A host without one learns from them whether others have it.
+pub const QUORUM_LABEL: &str = "_quorum-";
 
 /// The TTL of the name servers' own records, in seconds.
 const SERVERS_TTL_S: u32 = 300;
@@ -45,6 +49,9 @@ pub struct Zones {
     /// The values of TXT records, by their whole names.
     #[serde(skip)]
     pub texts: BTreeSet<(String, String)>,
+    /// Whether this host has no quorum, so that its addresses may be out of date.
+    #[serde(skip)]
+    pub lacks_quorum: bool,
 }
 
 /// Counts the replies to each network in the current second.
@@ -105,6 +112,9 @@ fn reply(zones: &Zones, message: &[u8], transport: Transport, is_limited: bool) 
             *reply.packet.rcode_mut() = RCODE::Refused;
         }
         Some(_) if is_limited => reply.packet.set_flags(PacketFlag::TRUNCATION),
+        Some(_) if zones.lacks_quorum && asks_for_quorum(&question) => {
+            *reply.packet.rcode_mut() = RCODE::ServerFailure;
+        }
         Some((domain, before)) => {
             reply.packet.answers = zones.records(&question, domain, before, header.id);
             if reply.packet.answers.is_empty() {
@@ -113,6 +123,11 @@ fn reply(zones: &Zones, message: &[u8], transport: Transport, is_limited: bool) 
         }
     }
     reply.fit(transport)
+}
+
+fn asks_for_quorum(question: &Query<'_>) -> bool {
+    let start = question.labels.first().and_then(|label| label.get(..QUORUM_LABEL.len()));
+    start.is_some_and(|start| start.eq_ignore_ascii_case(QUORUM_LABEL.as_bytes()))
 }
 
 /// The number of labels before `domain`, if the name is within it.

@@ -6,6 +6,7 @@ use super::*;
 fn zones() -> Zones {
     let address = |text: &str| text.parse().unwrap();
     Zones {
+        lacks_quorum: false,
         domains: ["apps.example.com".to_owned()].into(),
         live: ["192.0.2.1", "192.0.2.2", "2001:db8::1"].map(address).into(),
         ttl_s: 5,
