@@ -4,7 +4,6 @@
 //! placement is not recorded anywhere. An upload is acknowledged once a second host has it. A read that misses locally
 //! is forwarded to the other hosts. When hosts join or leave, blobs are copied to their new replicas.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -105,6 +104,17 @@ impl Copies {
         })
     }
 
+    /// Store a good copy of a blob from another host. Returns whether one had it.
+    pub(crate) fn fetch(&self, store: &Store, digest: &Digest) -> bool {
+        for (host, client) in self.others(digest).0 {
+            if client.get(digest).is_ok_and(|mut content| store.put(digest, None, &mut content).is_ok()) {
+                log::info!(blob:% = digest, from:% = host; "a damaged blob was repaired");
+                return true;
+            }
+        }
+        false
+    }
+
     /// The metadata of a blob on another host.
     pub(crate) fn stat(&self, digest: &Digest) -> Option<Blob> {
         self.others(digest).0.iter().find_map(|(_, client)| client.stat(digest).ok()?)
@@ -113,9 +123,11 @@ impl Copies {
     /// Remove a blob from all other hosts. Returns `None` if no host had it, otherwise whether any host removed it.
     pub(crate) fn remove(&self, digest: &Digest, older_than_ms: Option<u64>) -> Option<bool> {
         let others = self.others(digest).0;
-        let removed = others.iter().filter_map(|(_, client)| match client.stat(digest) {
-            Ok(Some(_)) => client.delete(digest, older_than_ms).ok(),
-            _ => None,
+        let removed = others.iter().filter_map(|(_, client)| {
+            let has_it = client.stat(digest).ok()?.is_some();
+            // A host without it may have set a damaged copy aside.
+            let is_removed = client.delete(digest, older_than_ms).ok()?;
+            has_it.then_some(is_removed)
         });
         removed.reduce(|one, other| one | other)
     }
@@ -213,12 +225,13 @@ fn copy(store: &Store, client: &BlobClient, digest: &Digest) -> Result<(), CallE
     if client.touch(digest)? {
         return Ok(());
     }
-    let opened: Result<Option<(File, Blob)>, ApiError> = store.open_blob(digest).map_err(ApiError::from);
-    match opened? {
-        Some((mut file, _)) => client.put(digest, &mut file).map(drop),
-        // The blob was removed in the meantime and needs no copy.
-        None => Ok(()),
+    // If the blob was removed in the meantime, it needs no copy.
+    let Some((mut file, _)) = store.open_blob(digest).map_err(ApiError::from)? else { return Ok(()) };
+    let copied = client.put(digest, &mut file).map(drop);
+    if copied.as_ref().is_err_and(|error| error.code() == Some(Code::Validation)) {
+        store.verify(digest, None).map_err(ApiError::from)?;
     }
+    copied
 }
 
 /// The rendezvous hash of a blob and a host. The highest ranks are the blob's replicas.

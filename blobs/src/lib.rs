@@ -6,10 +6,11 @@
 //! ```text
 //! DIR/sha256/ab/abcd...   complete blobs, read-only and immutable
 //! DIR/uploads/UUID        uploads in progress, each locked by its store; the others are removed at startup
+//! DIR/damaged/abcd...     blobs that no longer match their digests, until a good copy replaces them or they are deleted
 //! ```
 //!
 //! Invariants: a file under `sha256/` is complete, matches its digest and is synced before its PUT is acknowledged. No
-//! request can name a path.
+//! request can name a path. A blob that a read or the `scrub` finds damaged is set aside, and is never served again.
 //!
 //! Failure model: if the process is killed, acknowledged blobs survive and unacknowledged uploads are removed at the
 //! next start. On a full disk, uploads fail with an error code, a reserve stays free for the disk's other users, and
@@ -20,6 +21,7 @@
 
 mod copies;
 mod limits;
+mod scrub;
 mod serve;
 mod store;
 

@@ -20,6 +20,19 @@ pub(crate) const RESERVE_BYTES: u64 = 512 << 20;
 /// Replicas per blob, given enough hosts. One host can be lost, and then another before the next copy is made.
 pub(crate) const COPIES: usize = 3;
 
+/// The largest blob that is verified before it is served. A client would time out during that for a larger one, which is verified
+/// afterwards: its reader notices the damage too, and gets another copy when it tries again.
+pub(crate) const VERIFIED_FIRST_BYTES_MAX: u64 = 512 << 20;
+
+/// The interval at which every blob is read, unless that takes longer at [`SCRUB_BYTES_PER_S`].
+pub(crate) const SCRUB_EVERY: Duration = Duration::from_hours(24);
+
+/// The rate of the scrub, which reads 675 GiB a day.
+pub(crate) const SCRUB_BYTES_PER_S: u64 = 8 << 20;
+
+/// Maximum damaged blobs in the status.
+pub(crate) const DAMAGED_LISTED_MAX: usize = 100;
+
 /// Size of the buffer for reading and hashing.
 pub(crate) const BUFFER_BYTES: usize = 256 * 1024;
 

@@ -3,16 +3,20 @@
 use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use host_api::blobs::{self, Removed, Status};
-use host_types::{ApiError, Code, Digest};
+use host_types::{ApiError, Code, Digest, Fault};
 use os::signal::Shutdown;
 use rpc::Endpoint;
 use rpc_server::Service;
 use rpc_server::serve::{Call, Exchange, ListenError};
 
 use crate::copies::Copies;
-use crate::limits::{BLOB_BYTES_MAX, FINISH_WAIT, PAGE_MAX, RESERVE_BYTES, RETRY_PAUSE};
+use crate::limits::{
+    BLOB_BYTES_MAX, FINISH_WAIT, PAGE_MAX, RESERVE_BYTES, RETRY_PAUSE, SCRUB_EVERY, VERIFIED_FIRST_BYTES_MAX,
+};
+use crate::scrub::{self, Unrepaired};
 use crate::store::{OpenStoreError, Store};
 
 /// Startup options of the role.
@@ -28,8 +32,9 @@ pub struct Options {
 
 /// The local store and the client for other hosts' stores.
 struct Blobs {
-    store: Arc<Store>,
+    store: Store,
     copies: Option<Copies>,
+    unrepaired: Unrepaired,
 }
 
 impl Blobs {
@@ -39,18 +44,21 @@ impl Blobs {
     }
 }
 
-/// Size limits for uploads.
+/// Size limits for uploads, and the pace of the scrub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of the disk that uploads leave free, for the rest of the platform.
     pub reserve_bytes: u64,
     /// Maximum blob size in bytes.
     pub blob_bytes_max: u64,
+    /// The interval at which every blob is read.
+    pub scrub_every: Duration,
 }
 
 impl Limits {
     /// The default limits.
-    pub const STANDARD: Limits = Limits { reserve_bytes: RESERVE_BYTES, blob_bytes_max: BLOB_BYTES_MAX };
+    pub const STANDARD: Limits =
+        Limits { reserve_bytes: RESERVE_BYTES, blob_bytes_max: BLOB_BYTES_MAX, scrub_every: SCRUB_EVERY };
 }
 
 /// A fatal error of the role.
@@ -59,8 +67,8 @@ pub enum RunError {
     /// The directory cannot be used.
     #[error(transparent)]
     Open(#[from] OpenStoreError),
-    /// The replication thread could not be started.
-    #[error("start the replication thread")]
+    /// A thread could not be started.
+    #[error("start a thread")]
     Thread(#[source] std::io::Error),
     /// The socket could not be bound.
     #[error(transparent)]
@@ -80,12 +88,10 @@ pub fn run(options: Options, shutdown: &Shutdown) -> Result<(), RunError> {
 /// # Errors
 /// As [`run`].
 pub fn run_within(options: Options, limits: Limits, shutdown: &Shutdown) -> Result<(), RunError> {
-    let Some(store) = open(&options, limits, shutdown)?.map(Arc::new) else { return Ok(()) };
-    if let Some(copies) = options.copies.clone() {
-        let (store, until) = (Arc::clone(&store), shutdown.clone());
-        os::thread::spawn("copies", move || copies.maintain(&store, &until)).map_err(RunError::Thread)?;
-    }
-    let service = Service::new(Arc::new(Blobs { store, copies: options.copies }))
+    let Some(store) = open(&options, limits, shutdown)? else { return Ok(()) };
+    let state = Arc::new(Blobs { store, copies: options.copies, unrepaired: Unrepaired::default() });
+    start_threads(&state, limits.scrub_every, shutdown).map_err(RunError::Thread)?;
+    let service = Service::new(state)
         .raw(&blobs::PUT, put)
         .raw(&blobs::GET, get)
         .raw(&blobs::HEAD, head)
@@ -112,12 +118,24 @@ pub fn run_within(options: Options, limits: Limits, shutdown: &Shutdown) -> Resu
     });
     let service = service.on(&blobs::STATUS, |blobs, _, ()| {
         let (free_bytes, all_bytes) = blobs.store.disk_space()?;
-        Ok(Status { status: "healthy".into(), free_bytes, all_bytes })
+        Ok(Status { status: "healthy".into(), free_bytes, all_bytes, damaged: blobs.unrepaired.some() })
     });
     let listening = service.replaceable().listen(&options.socket, shutdown)?;
     log::info!(dir:% = options.dir.display(), socket:% = options.socket.display(); "serving blobs");
     listening.finish_within(FINISH_WAIT);
     Ok(())
+}
+
+fn start_threads(blobs: &Arc<Blobs>, scrub_every: Duration, shutdown: &Shutdown) -> std::io::Result<()> {
+    let shared = || (Arc::clone(blobs), shutdown.clone());
+    if let Some(copies) = blobs.copies.clone() {
+        let (blobs, until) = shared();
+        os::thread::spawn("copies", move || copies.maintain(&blobs.store, &until))?;
+    }
+    let (blobs, until) = shared();
+    os::thread::spawn("scrub", move || scrub::scrub(&blobs.store, scrub_every, &until))?;
+    let (blobs, until) = shared();
+    os::thread::spawn("repair", move || blobs.unrepaired.repair(&blobs.store, blobs.copies.as_ref(), &until)).map(drop)
 }
 
 /// Open the directory, once a predecessor that cannot share it has exited. Returns `None` on shutdown.
@@ -165,12 +183,26 @@ fn put(blobs: &Blobs, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), Ap
 
 fn get(blobs: &Blobs, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let digest = digest(call)?;
+    let is_large = blobs.store.open_blob(&digest)?.is_some_and(|(_, blob)| blob.size > VERIFIED_FIRST_BYTES_MAX);
+    if !is_large {
+        blobs.store.verify(&digest, None)?;
+    }
     let here = blobs.store.open_blob(&digest)?.map(|(file, blob)| (Box::new(file) as Box<dyn Read>, blob));
     let elsewhere = || blobs.others(call)?.open(&digest).map(|(reply, blob)| (Box::new(reply) as Box<dyn Read>, blob));
-    let (mut content, blob) = here.or_else(elsewhere).ok_or_else(|| missing(&digest))?;
+    let Some((mut content, blob)) = here.or_else(elsewhere) else {
+        if !blobs.store.damaged().contains(&digest) {
+            return Err(missing(&digest));
+        }
+        let error = Fault::CopyDamaged
+            .error(format!("blob {} is damaged, and no host that answers has a good copy", digest.short()));
+        return Err(ApiError { retryable: false, ..error.hint("`slipway status` names the data that it belongs to") });
+    };
     if let Err(error) = exchange.copy("application/octet-stream", blob.size, &mut content) {
         // The reply has begun: the client sees the connection end early.
         log::debug!(blob:% = blob.digest, error:% = error; "blob download interrupted");
+    }
+    if is_large && let Err(error) = blobs.store.verify(&digest, None) {
+        log::warn!(error:% = os::text::chain(&error); "a blob was not verified");
     }
     Ok(())
 }

@@ -2,13 +2,15 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use host_api::blobs::{Blob, Listing};
 use host_types::{ApiError, Code, Digest};
+use nix::errno::Errno;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use sha2::{Digest as _, Sha256};
 
 use crate::limits::{BUFFER_BYTES, PAGE_MAX, SPACE_CHECK_BYTES, UPLOADS_MAX};
@@ -85,11 +87,21 @@ impl From<StoreBlobError> for ApiError {
     }
 }
 
+/// The result of [`Store::verify`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Intact,
+    /// The store does not have it, or has just set it aside.
+    Absent,
+    Interrupted,
+}
+
 /// A directory of blobs. A store and its successor share it while one replaces the other.
 #[derive(Debug)]
 pub struct Store {
     blobs: PathBuf,
     uploads: PathBuf,
+    damaged: PathBuf,
     reserve_bytes: u64,
     blob_bytes_max: u64,
     /// Dropping this releases the directory lock.
@@ -161,6 +173,7 @@ impl Store {
         Ok(Store {
             blobs,
             uploads,
+            damaged: dir.join("damaged"),
             reserve_bytes,
             blob_bytes_max,
             _lock: lock,
@@ -304,7 +317,73 @@ impl Store {
             sync(&self.blobs)?;
         }
         fs::rename(upload, &path).map_err(|error| self.write_failed("rename to", &path, error))?;
-        sync(bucket)
+        sync(bucket)?;
+        self.remove_damaged(digest);
+        Ok(())
+    }
+
+    fn remove_damaged(&self, digest: &Digest) {
+        // There is usually none. One that stays is removed by the next repair.
+        let _ = fs::remove_file(self.damaged.join(digest.as_str()));
+    }
+
+    /// Read a blob, and set it aside unless it matches its digest. With `pace`, it is read from the disk and not from the cache;
+    /// that function gets the length of each piece, and returns whether to continue.
+    pub(crate) fn verify(
+        &self,
+        digest: &Digest,
+        mut pace: Option<&mut dyn FnMut(usize) -> bool>,
+    ) -> Result<Verdict, StoreBlobError> {
+        let Some((mut file, _)) = self.open_blob(digest)? else { return Ok(Verdict::Absent) };
+        if pace.is_some() {
+            // Without this advice, the cache only hides the disk for longer.
+            let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        }
+        let mut hash = Sha256::new();
+        let mut buffer = vec![0; BUFFER_BYTES];
+        let is_intact = loop {
+            match file.read(&mut buffer) {
+                Ok(0) => break data_encoding::HEXLOWER.encode(&hash.finalize()) == digest.as_str(),
+                Ok(got) => {
+                    hash.update(&buffer[..got]);
+                    if pace.as_mut().is_some_and(|pace| !pace(got)) {
+                        return Ok(Verdict::Interrupted);
+                    }
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if error.raw_os_error() == Some(Errno::EIO as i32) => break false,
+                Err(error) => return Err(disk("read", &self.path(digest))(error)),
+            }
+        };
+        if is_intact {
+            return Ok(Verdict::Intact);
+        }
+        self.set_aside(digest, &file)?;
+        Ok(Verdict::Absent)
+    }
+
+    /// Move a damaged file out of the way, unless another reader has, and a good copy may have taken its name.
+    fn set_aside(&self, digest: &Digest, file: &File) -> Result<(), StoreBlobError> {
+        let path = self.path(digest);
+        let _names = self.names()?;
+        let inode = file.metadata().map_err(disk("stat", &path))?.ino();
+        if !fs::metadata(&path).is_ok_and(|named| named.ino() == inode) {
+            return Ok(());
+        }
+        log::warn!(blob:% = digest; "this host's copy of a blob is damaged, and is set aside");
+        fs::create_dir_all(&self.damaged).map_err(disk("make", &self.damaged))?;
+        fs::rename(&path, self.damaged.join(digest.as_str())).map_err(disk("set aside", &path))
+    }
+
+    /// The blobs that were set aside, and have not been replaced.
+    pub(crate) fn damaged(&self) -> Vec<Digest> {
+        let names = sorted_names(&self.damaged).unwrap_or_default();
+        let mut digests = Vec::from_iter(names.iter().filter_map(|name| Digest::parse(name).ok()));
+        // The store was killed after it had named a good copy.
+        for digest in digests.extract_if(.., |digest| self.path(digest).exists()) {
+            self.remove_damaged(&digest);
+        }
+        digests
     }
 
     /// Convert a write error. A full disk has its own variant.
@@ -339,6 +418,7 @@ impl Store {
     pub fn remove(&self, digest: &Digest, older_than_ms: Option<u64>) -> Result<Option<bool>, StoreBlobError> {
         let path = self.path(digest);
         let _names = self.names()?;
+        self.remove_damaged(digest);
         let found = match fs::metadata(&path) {
             Ok(found) => found,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -71,6 +71,7 @@ impl Health {
             has_previews: true,
             has_failover: true,
             has_users: true,
+            has_comparisons: true,
         };
         PRESENCE.put(&self.0.store, &[self.0.host.as_str()], &presence, Some(lease))?;
         *published = Some((presence, lease));

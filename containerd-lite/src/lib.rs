@@ -53,6 +53,7 @@ mod reclaim;
 mod registrar;
 mod reporter;
 mod retain;
+mod scrub;
 pub mod secrets;
 mod serve;
 pub mod shim;

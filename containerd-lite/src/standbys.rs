@@ -54,7 +54,7 @@ impl Standbys {
         lock(&self.senders).get(id).cloned()
     }
 
-    fn senders(&self) -> Vec<Arc<Sender>> {
+    pub(crate) fn senders(&self) -> Vec<Arc<Sender>> {
         lock(&self.senders).values().cloned().collect()
     }
 
@@ -178,18 +178,19 @@ fn run_senders(agent: &Agent, records: &[&Standby]) -> Result<(), ApiError> {
     let own =
         Vec::from_iter(records.iter().filter(|record| record.from == agent.shared.options.host && record.to.is_some()));
     let present = if own.is_empty() { Vec::new() } else { PRESENCE.list(&agent.shared.tools.store, &[])?.0 };
-    let run_of = |record: &Standby| {
-        present.iter().find(|row| Some(&row.value.host) == record.to.as_ref()).map(|row| row.value.run)
+    let target_of = |record: &Standby| {
+        let presence = &present.iter().find(|row| Some(&row.value.host) == record.to.as_ref())?.value;
+        Some(sender::Target { run: presence.run, has_comparisons: presence.has_comparisons })
     };
     let mut senders = lock(&agent.shared.standbys.senders);
     senders.retain(|id, sender| {
         let record = own.iter().find(|record| (&record.id, record.epoch) == (id, sender.record.epoch));
-        record.map_or_else(|| sender.end(), |record| sender.set_target_run(run_of(record)));
+        record.map_or_else(|| sender.end(), |record| sender.update(record, target_of(record)));
         record.is_some()
     });
     for record in own {
         if !senders.contains_key(&record.id) {
-            senders.insert(record.id.clone(), Sender::start(agent, record, run_of(record))?);
+            senders.insert(record.id.clone(), Sender::start(agent, record, target_of(record))?);
         }
     }
     Ok(())

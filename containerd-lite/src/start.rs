@@ -177,6 +177,7 @@ impl Agent {
         crate::reclaim::start(&agent).map_err(thread("reclaim"))?;
         crate::health::sampler::start(&agent).map_err(thread("health"))?;
         crate::standbys::start(&agent).map_err(thread("standbys"))?;
+        crate::scrub::start(&agent).map_err(thread("scrub"))?;
         agent.maintain_volumes().map_err(thread("volumes"))?;
         Ok(agent)
     }

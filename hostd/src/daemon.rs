@@ -83,6 +83,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     fence.attach(&agent);
     let _ = warnings.set(agent.clone());
     entry::follow(config, &agent, &store, &shutdown).context("report whether this host takes visitors")?;
+    crate::damage::follow(config, &agent, &store, &shutdown).context("report damaged blobs")?;
     encryption.follow(config, &network, &agent, &store, &shutdown).context("follow the encryption between hosts")?;
     let ring = keyring::start(config, &members, &store, &agent, &shutdown).context("serve the keyring")?;
     let metrics = crate::metrics::Metrics::start(config, &agent, &shutdown).context("sample metrics")?;

@@ -14,6 +14,7 @@ pub mod bootstrap;
 pub mod config;
 mod core;
 mod daemon;
+mod damage;
 pub mod datadir;
 pub mod encryption;
 mod entry;

@@ -10,7 +10,7 @@ use host_types::HostId;
 use crate::{Running, digest_of};
 
 /// Have the store of `host` be reached at `socket` from the host whose run directory that is.
-fn lead(run_dir: &Path, host: &str, socket: &Path) {
+pub(crate) fn lead(run_dir: &Path, host: &str, socket: &Path) {
     let host = HostId::parse(host).unwrap();
     let link = service_socket_at(run_dir, host_api::blobs::SERVICE, &host);
     std::fs::create_dir_all(link.parent().unwrap()).unwrap();

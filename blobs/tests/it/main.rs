@@ -3,6 +3,7 @@
 
 mod copies;
 mod crash;
+mod damage;
 mod hostile;
 mod replace;
 mod store;
@@ -37,7 +38,8 @@ pub(crate) fn options(dir: &Path) -> blobs::Options {
     blobs::Options { dir: dir.join("blobs"), socket: socket_of(dir), copies: None }
 }
 
-pub(crate) const LIMITS: blobs::Limits = blobs::Limits { reserve_bytes: 0, blob_bytes_max: 4 << 20 };
+pub(crate) const LIMITS: blobs::Limits =
+    blobs::Limits { reserve_bytes: 0, blob_bytes_max: 4 << 20, ..blobs::Limits::STANDARD };
 
 pub(crate) fn wait_for_socket(socket: &Path) {
     testkit::wait_until("the socket", Duration::from_secs(20), || std::os::unix::net::UnixStream::connect(socket).ok());

@@ -99,7 +99,8 @@ impl Source<'_> {
             CopyPass::Live => self.settled = volumes.settle()?,
             CopyPass::Final => must_be_idle(self.agent, record)?,
         }
-        if sender.is_none() {
+        let is_first = sender.is_none();
+        if is_first {
             self.total_bytes = volumes.size_with_snapshots(&record.volumes)?;
         }
         let total_bytes = self.total_bytes;
@@ -124,6 +125,9 @@ impl Source<'_> {
             .as_ref()
             .map(|id| self.agent.shared.standbys.sender(id).ok_or_else(no_standby))
             .transpose()?;
+        if is_first {
+            compare_standbys(self.agent, record, &mut progress)?;
+        }
         let on_standby = standby.as_ref().map_or(&[][..], |standby| &standby.record.volumes);
         let sender = volumes.send(sender, (&record.volumes, on_standby), self.settled, &mut progress)?;
         if let Some(standby) = &standby {
@@ -138,6 +142,33 @@ impl Source<'_> {
         }
         Ok(sender)
     }
+}
+
+/// Compare the volumes with their standbys while the jobs run, so that the move switches to no damaged copy, and makes none.
+fn compare_standbys(agent: &Agent, record: &VolumeMove, progress: &mut dyn FnMut(u64) -> bool) -> Result<(), ApiError> {
+    for standby in agent.shared.standbys.senders() {
+        if !standby.record.volumes.iter().any(|volume| record.volumes.contains(volume)) {
+            continue;
+        }
+        if record.standby.as_ref() == Some(&standby.record.id) {
+            standby.wait(standby.demand(Demand::Comparison), progress)?;
+            continue;
+        }
+        // A standby that does not work is no reason to keep a volume on its host.
+        if standby.report().error.is_none() {
+            let _ = standby.wait(standby.demand(Demand::Comparison), progress);
+        }
+        if let Some(file) = standby.report().damaged.first() {
+            let name = standby.record.name();
+            let error =
+                Fault::CopyDamaged.error(format!("the file {file:?} of volume {name} is damaged on {}", record.from));
+            let hint = format!(
+                "`slipway volume promote {name}` switches to the standby, which has the file as it was written"
+            );
+            return Err(ApiError { retryable: false, ..error.hint(hint) });
+        }
+    }
+    Ok(())
 }
 
 fn no_standby() -> ApiError {

@@ -13,7 +13,7 @@ use rpc::endpoint::{Endpoint, Raw};
 use rpc::{CallError, Client};
 use stdx::Instant;
 use volumes::limits::MOVE_MEMORY_SHARE;
-use volumes::standby::{Source, lease};
+use volumes::standby::{Findings, Lag, Round, Source, lease};
 use volumes::transfer::Wire;
 
 use super::{lock, millis};
@@ -27,20 +27,36 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Interval between reports to a waiting move.
 const WAIT_STEP: Duration = Duration::from_millis(200);
 
-/// A round that someone waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Rounds without a commit after which a demanded comparison is left to the last round.
+const MISSES_MAX: u32 = 3;
+
+/// A round that someone waits for. A later variant replaces an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Demand {
     /// Any round, without a rest before it.
     Round,
+    /// A comparison of all contents, with rounds between its steps. If the copy cannot be committed while the jobs run, the
+    /// comparison is left to [`Demand::Last`].
+    Comparison,
     /// A complete copy of volumes whose jobs have stopped.
     Last,
+}
+
+/// Receives the number of bytes sent since its last call, and returns whether to continue.
+type Progress<'a> = dyn FnMut(u64) -> bool + 'a;
+
+/// The daemon of the host that has the copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Target {
+    pub(super) run: u64,
+    pub(super) has_comparisons: bool,
 }
 
 #[derive(Debug, Default)]
 struct State {
     has_ended: bool,
-    /// The run of the target's daemon, while it is present.
-    target_run: Option<u64>,
+    /// The target's daemon, while it is present.
+    target: Option<Target>,
     stream: Option<UnixStream>,
     demand: Option<Demand>,
     /// The numbers of the last rounds that have begun, ended in any way, and failed.
@@ -53,6 +69,13 @@ struct State {
     frozen: Duration,
     sent_bytes: u64,
     memory_bytes: u64,
+    /// The lag that the user has accepted, which can change within an epoch.
+    lag_max: Option<Duration>,
+    /// Whether a comparison was demanded, and has not ended.
+    owes_comparison: bool,
+    /// Those of the last complete comparison.
+    findings: Option<Findings>,
+    repaired_files: u64,
 }
 
 /// The state of one epoch of a standby on its source.
@@ -80,9 +103,13 @@ pub(super) fn connect(
         })
 }
 
+fn accepted_lag(record: &Standby) -> Option<Duration> {
+    record.max_loss_s.map(|_| record.lag_max())
+}
+
 impl Sender {
-    pub(super) fn start(agent: &Agent, record: &Standby, target_run: Option<u64>) -> Result<Arc<Sender>, ApiError> {
-        let state = Mutex::new(State { target_run, ..State::default() });
+    pub(super) fn start(agent: &Agent, record: &Standby, target: Option<Target>) -> Result<Arc<Sender>, ApiError> {
+        let state = Mutex::new(State { target, lag_max: accepted_lag(record), ..State::default() });
         let sender =
             Arc::new(Sender { record: record.clone(), started_at: os::clock::now(), state, changed: Condvar::new() });
         let (agent, own) = (agent.clone(), Arc::clone(&sender));
@@ -100,13 +127,14 @@ impl Sender {
 
     pub(super) fn end(&self) {
         self.change(|state| state.has_ended = true);
-        self.set_target_run(None);
+        self.update(&self.record, None);
     }
 
-    /// End the connection if the target has gone or restarted.
-    pub(super) fn set_target_run(&self, run: Option<u64>) {
+    /// Take note of the latest record of this epoch, and end the connection if the target has gone or restarted.
+    pub(super) fn update(&self, record: &Standby, target: Option<Target>) {
         self.change(|state| {
-            if (std::mem::replace(&mut state.target_run, run) != run || state.has_ended)
+            state.lag_max = accepted_lag(record);
+            if (std::mem::replace(&mut state.target, target) != target || state.has_ended)
                 && let Some(stream) = state.stream.take()
             {
                 // It may be closed already.
@@ -120,7 +148,7 @@ impl Sender {
         os::clock::now().since(lock(&self.state).cut_at.unwrap_or(self.started_at))
     }
 
-    pub(super) fn report(&self) -> StandbyReport {
+    pub(crate) fn report(&self) -> StandbyReport {
         let state = lock(&self.state);
         StandbyReport {
             id: self.record.id.clone(),
@@ -129,13 +157,16 @@ impl Sender {
             error: state.failure.as_ref().map(|error| error.message.clone()).or_else(|| state.obstacle.clone()),
             frozen_ms: millis(state.frozen),
             sent_bytes: state.sent_bytes,
+            compared_ms: state.findings.as_ref().map(|findings| findings.began.unix_millis()),
+            repaired_files: state.repaired_files,
+            damaged: state.findings.iter().flat_map(|findings| findings.damaged.clone()).collect(),
         }
     }
 
     /// Request a round. Returns its number.
     pub(crate) fn demand(&self, demand: Demand) -> u64 {
         self.change(|state| {
-            state.demand = state.demand.filter(|earlier| *earlier == Demand::Last).or(Some(demand));
+            state.demand = state.demand.max(Some(demand));
             state.begun + 1
         })
     }
@@ -171,6 +202,7 @@ impl Sender {
     }
 
     fn run(&self, agent: &Agent) {
+        volumes::standby::raise_priority();
         let mut delay = RETRY_MIN;
         // Each shim must have read the lease before there is a copy that could be promoted.
         let is_leased = || self.record.volumes.iter().all(|volume| agent.shared.tools.leases.is_held(volume));
@@ -206,7 +238,7 @@ impl Sender {
     /// Run rounds on one connection until the standby ends.
     fn follow(&self, agent: &Agent) -> Result<(), ApiError> {
         let record = &self.record;
-        let Some(to) = record.to.as_ref().filter(|_| lock(&self.state).target_run.is_some()) else {
+        let Some(to) = record.to.as_ref().filter(|_| lock(&self.state).target.is_some()) else {
             return Err(Fault::HostAbsent.error("its host is unreachable"));
         };
         self.check(agent)?;
@@ -226,29 +258,88 @@ impl Sender {
                 state.begun += 1;
                 state.demand.take()
             });
-            let round = if demand == Some(Demand::Last) {
-                let cut_at = Some(source.last_round(&|| self.check_idle(agent), &mut progress)?);
-                volumes::standby::Round {
-                    cut_at,
-                    rest: RETRY_MIN,
-                    memory_bytes: lock(&self.state).memory_bytes,
-                    ..Default::default()
+            let rest = match demand {
+                Some(Demand::Last) => self.last_round(agent, &mut source, &mut progress)?,
+                Some(Demand::Comparison) => self.compare_all(agent, &mut source, &mut progress)?,
+                Some(Demand::Round) | None => {
+                    let rest = self.round(agent, &mut source, &mut progress)?;
+                    self.compare(&mut source, false)?;
+                    rest
                 }
-            } else {
-                source.round(&|| hold_all(agent, &record.volumes), &|| self.check(agent), &mut progress)?
             };
-            self.change(|state| {
-                state.ended = state.begun;
-                state.failure = None;
-                state.cut_at = round.cut_at.or(state.cut_at);
-                state.obstacle = round.obstacle;
-                state.frozen = round.frozen;
-                state.memory_bytes = round.memory_bytes;
-            });
-            if !self.rest(round.rest) {
+            self.change(|state| state.ended = state.begun);
+            if !self.rest(rest) {
                 return Ok(());
             }
         }
+    }
+
+    /// Run a round. Returns the rest after it.
+    fn round(&self, agent: &Agent, source: &mut Source<'_>, progress: &mut Progress<'_>) -> Result<Duration, ApiError> {
+        let max = lock(&self.state).lag_max;
+        let lag = Lag { now: self.lag(), max };
+        let Round { cut_at, obstacle, frozen, rest, memory_bytes } =
+            source.round(lag, &|| hold_all(agent, &self.record.volumes), &|| self.check(agent), progress)?;
+        self.change(|state| {
+            state.failure = None;
+            state.cut_at = cut_at.or(state.cut_at);
+            state.obstacle = obstacle;
+            state.frozen = frozen;
+            state.memory_bytes = memory_bytes;
+        });
+        Ok(rest)
+    }
+
+    /// Take a step of the comparison. Returns whether it has ended, or is impossible with a target of an earlier version.
+    fn compare(&self, source: &mut Source<'_>, is_urgent: bool) -> Result<bool, ApiError> {
+        if lock(&self.state).target.is_none_or(|target| !target.has_comparisons) {
+            return Ok(true);
+        }
+        let Some(findings) = source.compare(is_urgent)? else { return Ok(false) };
+        self.change(|state| {
+            state.repaired_files += findings.repaired_files;
+            state.findings = Some(findings);
+            state.owes_comparison = false;
+        });
+        Ok(true)
+    }
+
+    fn compare_all(
+        &self,
+        agent: &Agent,
+        source: &mut Source<'_>,
+        progress: &mut Progress<'_>,
+    ) -> Result<Duration, ApiError> {
+        self.change(|state| state.owes_comparison = true);
+        source.restart_comparison();
+        let mut misses = 0;
+        loop {
+            let rest = self.round(agent, source, progress)?;
+            misses = if source.is_committed() { 0 } else { misses + 1 };
+            if self.compare(source, true)? || misses >= MISSES_MAX || lock(&self.state).demand == Some(Demand::Last) {
+                return Ok(rest);
+            }
+        }
+    }
+
+    fn last_round(
+        &self,
+        agent: &Agent,
+        source: &mut Source<'_>,
+        progress: &mut Progress<'_>,
+    ) -> Result<Duration, ApiError> {
+        let mut cut_at = source.last_round(&|| self.check_idle(agent), progress)?;
+        if lock(&self.state).owes_comparison {
+            while !self.compare(source, true)? {}
+            cut_at = source.last_round(&|| self.check_idle(agent), progress)?;
+        }
+        self.change(|state| {
+            state.failure = None;
+            state.cut_at = Some(cut_at);
+            state.obstacle = None;
+            state.frozen = Duration::ZERO;
+        });
+        Ok(RETRY_MIN)
     }
 
     /// All standbys of a host share the memory that a move may use.

@@ -30,6 +30,7 @@ mod error;
 mod make;
 mod manifest;
 pub mod recipe;
+pub mod scrub;
 pub mod share;
 pub mod sources;
 mod step;

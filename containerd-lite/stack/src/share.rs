@@ -56,12 +56,22 @@ pub fn fetch(options: &StackOptions, digest: &Digest) -> Result<Option<StackLaye
     receive(options, digest.as_str(), Some(digest))
 }
 
-/// Request a layer from all hosts. A response is accepted if it matches its manifest.
+/// Request a layer from all hosts, and keep it.
 pub(super) fn receive(
     options: &StackOptions,
     layer: &str,
     wanted: Option<&Digest>,
 ) -> Result<Option<StackLayer>, StackError> {
+    download(options, layer, wanted, |folder| keep(options, folder))
+}
+
+/// Request a layer from all hosts, and pass the directory of the first response that matches its manifest to `take`.
+pub(super) fn download<T>(
+    options: &StackOptions,
+    layer: &str,
+    wanted: Option<&Digest>,
+    take: impl FnOnce(&Path) -> Result<T, StackError>,
+) -> Result<Option<T>, StackError> {
     let Some(run_dir) = &options.run_dir else { return Ok(None) };
     let work = options.dir.join(format!("work-{layer}"));
     let clear = || match fs::remove_dir_all(&work) {
@@ -77,10 +87,10 @@ pub(super) fn receive(
         fs::create_dir_all(&work).map_err(at("make", &work))?;
         match unpack(&mut reply, &work).and_then(|folder| vet(&folder, wanted).map(|()| folder)) {
             Ok(folder) => {
-                let kept = keep(options, &folder)?;
+                let taken = take(&folder)?;
                 clear()?;
-                log::info!(layer:% = kept.name, digest:% = kept.digest, host:% = host; "stack layer taken from another host");
-                return Ok(Some(kept));
+                log::info!(layer, host:% = host; "stack layer taken from another host");
+                return Ok(Some(taken));
             }
             Err(error) => log::warn!(layer, host:% = host, error:% = error; "stack layer not taken"),
         }

@@ -27,15 +27,28 @@ pub struct Tree {
 /// # Errors
 /// When something in it cannot be read.
 pub fn read(root: &Path) -> io::Result<Tree> {
+    read_paced(root, &mut |_| Ok(()))
+}
+
+/// Receives the length of each piece of a file that was read, and can end the reading.
+pub(crate) type Pace<'a> = dyn FnMut(usize) -> io::Result<()> + 'a;
+
+pub(crate) fn read_paced(root: &Path, pace: &mut Pace<'_>) -> io::Result<Tree> {
     let mut tree = Tree { digest: String::new(), bytes: 0, files: 0 };
     let mut hash = Sha256::new();
     let mut buffer = vec![0; 256 * 1024];
-    visit(root, root, &mut tree, &mut hash, &mut buffer)?;
+    visit(root, root, &mut tree, &mut hash, (&mut buffer, pace))?;
     tree.digest = HEXLOWER.encode(&hash.finalize());
     Ok(tree)
 }
 
-fn visit(root: &Path, dir: &Path, tree: &mut Tree, hash: &mut Sha256, buffer: &mut [u8]) -> io::Result<()> {
+fn visit(
+    root: &Path,
+    dir: &Path,
+    tree: &mut Tree,
+    hash: &mut Sha256,
+    (buffer, pace): (&mut [u8], &mut Pace<'_>),
+) -> io::Result<()> {
     let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
     entries.sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
@@ -54,11 +67,12 @@ fn visit(root: &Path, dir: &Path, tree: &mut Tree, hash: &mut Sha256, buffer: &m
                     break;
                 }
                 hash.update(&buffer[..n]);
+                pace(n)?;
             }
         } else if kind.is_symlink() {
             hash.update(fs::read_link(&path)?.as_os_str().as_bytes());
         } else if kind.is_dir() {
-            visit(root, &path, tree, hash, buffer)?;
+            visit(root, &path, tree, hash, (buffer, pace))?;
         } else if kind.is_char_device() || kind.is_block_device() {
             // A whiteout of an overlay is the character device 0:0.
             hash.update(meta.rdev().to_le_bytes());

@@ -51,7 +51,8 @@ pub const MOVE_LOCK_WAIT: Duration = Duration::from_secs(30);
 /// Interval between checks for missing directories that are back, and for copies that no move needs.
 pub const VOLUME_CHECK_PERIOD: Duration = Duration::from_secs(2);
 
-/// Maximum time that jobs are frozen for a standby's copy, which happens every few seconds.
+/// Maximum time that jobs are frozen for a standby's copy, which happens every few seconds. It grows to [`FREEZE_MAX`] as the lag
+/// nears the accepted loss.
 pub const STANDBY_FREEZE_MAX: Duration = Duration::from_millis(500);
 
 /// Maximum changes that are kept in memory while jobs are frozen, so that they never wait for the network.
@@ -65,3 +66,9 @@ pub const STANDBY_CLONES_MAX: usize = 256;
 
 /// Idle timeout of a standby's connection. The target is silent while it applies a journal.
 pub const STANDBY_SILENCE_MAX: Duration = Duration::from_mins(10);
+
+/// Bytes a second that the periodic comparison of a standby reads on each of its hosts.
+pub const COMPARE_BYTES_PER_S: u64 = 4 << 20;
+
+/// The bytes that a comparison counts for opening a file.
+pub const COMPARE_FILE_BYTES: u64 = 16 << 10;

@@ -19,15 +19,25 @@ use super::moves::{Incoming, failed, sync_dir};
 use super::snapshots::entries;
 use super::transfer::{Journal, Wire};
 
+mod comparison;
 pub mod lease;
 mod pace;
 mod returned;
 mod source;
 
+pub use comparison::Findings;
+pub use pace::Lag;
 pub use source::{Round, Source};
 
 /// The directory of standbys, among the volumes.
 pub(super) const STANDBY: &str = ".standby";
+
+/// Let the calling thread copy ahead of the host's other work. Overload often precedes the loss of a host.
+pub fn raise_priority() {
+    if let Err(error) = crate::sys::raise_priority() {
+        log::debug!(error:% = error; "a standby is copied at the usual priority");
+    }
+}
 
 impl Volumes {
     fn standby_dir(&self, kind: &str) -> PathBuf {
@@ -79,7 +89,16 @@ impl StandbyCopy<'_> {
     pub fn receive(&self, (stream, early): (UnixStream, Vec<u8>), epoch: u64, host: &HostId) -> Result<(), ApiError> {
         self.lock.attach(&stream);
         self.journal.create()?;
-        Ok(self.journal.receive(Wire::new(stream, early)?.timeout(crate::limits::STANDBY_SILENCE_MAX)?, epoch, host)?)
+        let wire = Wire::new(stream, early)?.timeout(crate::limits::STANDBY_SILENCE_MAX)?;
+        // The caller's thread may go on to serve other requests, and must not keep the priority.
+        std::thread::scope(|scope| {
+            let receive = || {
+                raise_priority();
+                self.journal.receive(wire, epoch, host)
+            };
+            let thread = os::thread::scoped(scope, "standby-copy", receive).map_err(failed("receive", &self.dir))?;
+            Ok(thread.join().expect("a panic aborts")?)
+        })
     }
 
     /// Make the last committed state of `epoch` this host's volumes. An interrupted call can be repeated.

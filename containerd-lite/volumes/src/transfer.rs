@@ -11,11 +11,11 @@
 //! ```
 //!
 //! The source remembers the target's entries and a hash of each block. A pass skips the files whose change time is
-//! the same, and sends only the blocks of the others whose hashes differ. The target reads nothing after its listing.
+//! the same, and sends only the blocks of the others whose hashes differ. The target reads nothing for it.
 //! An interrupted transfer resumes from that listing, so neither side keeps any other state on disk.
 //!
 //! For a standby, passes end with `Next` and are collected in a `journal`. The last one runs while the jobs are frozen (`cut`), and
-//! `Commit` then applies them all.
+//! `Commit` then applies them all. Between passes, `compare` has the target read its copy again.
 //!
 //! The trees are untrusted: both sides resolve each name in an open directory and never follow a symlink. The result is that of
 //! `copy`, which needs no memory for each file, and shares blocks, but only works within a host.
@@ -34,12 +34,14 @@ use super::attributes::Attributes;
 use crate::limits::{MOVE_LINE_BYTES_MAX, MOVE_SILENCE_MAX};
 
 mod blocks;
+mod compare;
 mod cut;
 mod journal;
 mod mirror;
 mod receive;
 mod send;
 
+pub(crate) use compare::{Compared, Cursor as CompareCursor};
 pub(crate) use cut::Walked;
 pub(crate) use journal::Journal;
 pub use receive::receive;
@@ -149,6 +151,8 @@ enum Op {
     Commit {
         age_ms: u64,
     },
+    /// Read these parts of the copy, and reply with their differences.
+    Compare(Vec<compare::Part>),
 }
 
 /// A connection that carries lines of JSON, and raw bytes between them.

@@ -65,7 +65,15 @@ pub(crate) fn add(store: &StoreClient, name: &str, tags: &[(&str, &str)]) -> Hos
         .put(
             store,
             &[name],
-            &Presence { host, run: 1, unfit: None, has_previews: true, has_failover: true, has_users: true },
+            &Presence {
+                host,
+                run: 1,
+                unfit: None,
+                has_previews: true,
+                has_failover: true,
+                has_users: true,
+                has_comparisons: true,
+            },
             None,
         )
         .unwrap();

@@ -55,6 +55,7 @@ fn deployment_of_a_process_on_each_host_does_not_wait_for_an_unfit_one() {
         has_previews: true,
         has_failover: true,
         has_users: true,
+        has_comparisons: true,
     };
     PRESENCE.put(&world.store, &["h2"], &presence, None).unwrap();
     world.app("blog");

@@ -74,6 +74,9 @@ pub struct Status {
     /// The disk's size in bytes; 0 if not reported.
     #[serde(default)]
     pub all_bytes: u64,
+    /// Some of the blobs whose copy on this host is damaged, and for which no host has offered a good one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub damaged: Vec<Digest>,
 }
 
 /// Stores and reads blobs. Cheap to clone.

@@ -70,6 +70,9 @@ pub struct Presence {
     /// Whether its version knows users, the role `app-preview`, protected apps and the logins of routes.
     #[serde(default)]
     pub has_users: bool,
+    /// Whether its version compares a standby's copy when the source asks for that.
+    #[serde(default)]
+    pub has_comparisons: bool,
 }
 
 /// The hosts among `present` to choose from for new work. Unfit hosts are included only if all are unfit: such a host

@@ -102,6 +102,14 @@ pub struct StandbyReport {
     pub frozen_ms: u64,
     /// From the source: the bytes sent since its daemon started.
     pub sent_bytes: u64,
+    /// From the source: the start of the last complete comparison of the copy's contents, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compared_ms: Option<u64>,
+    /// From the source: the number of files that were damaged in the copy and sent again, since its daemon started.
+    pub repaired_files: u64,
+    /// From the source: some of its own files whose contents have changed although nothing wrote to them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub damaged: Vec<String>,
 }
 
 /// A standby with the state of its copy.

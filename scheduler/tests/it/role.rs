@@ -82,7 +82,15 @@ impl Cell {
             .put(
                 &self.client,
                 &[id],
-                &Presence { host, run: 1, unfit: None, has_previews: true, has_failover: true, has_users: true },
+                &Presence {
+                    host,
+                    run: 1,
+                    unfit: None,
+                    has_previews: true,
+                    has_failover: true,
+                    has_users: true,
+                    has_comparisons: true,
+                },
                 None,
             )
             .unwrap();
@@ -239,6 +247,7 @@ fn scheduler_on_an_unfit_host_hands_over_and_its_host_gets_no_jobs() {
         has_previews: true,
         has_failover: true,
         has_users: true,
+        has_comparisons: true,
     };
     PRESENCE.put(&cell.client, &["h1"], &unfit, None).unwrap();
     wait_until("the other leads", LIMIT, || cell.leader().filter(|job| job.as_str() == "h2-00000002"));

@@ -9,14 +9,18 @@ use host_types::units::format_size;
 use host_types::{ApiError, Code, VolumeName};
 use stdx::{Instant, IntoTree as _};
 
-use super::pace::{self, Step};
+use super::comparison::{Comparison, Findings};
+use super::pace::{self, Lag, Step};
 use crate::Volumes;
-use crate::limits::{STANDBY_FREEZE_MAX, STANDBY_SILENCE_MAX};
+use crate::limits::{MOVE_STEP_BYTES, STANDBY_SILENCE_MAX};
 use crate::snapshots::Frozen;
 use crate::transfer::{Roots, Sender, Walked, Wire};
 
 /// The amount by which uncommitted changes may exceed the volumes' size, before the target drops them.
 const UNCOMMITTED_BYTES_MAX: u64 = 1 << 30;
+
+/// The time for which a comparison that someone waits for runs between two rounds.
+const URGENT_COMPARISON: Duration = Duration::from_secs(2);
 
 /// The outcome of a round.
 #[derive(Debug, Default)]
@@ -55,6 +59,7 @@ pub struct Source<'a> {
     /// The bytes sent since the last commit; `None` if the target has no passes beyond it.
     uncommitted: Option<u64>,
     misses: u32,
+    comparison: Comparison,
 }
 
 impl<'a> Source<'a> {
@@ -70,7 +75,8 @@ impl<'a> Source<'a> {
         sender.has_reflinks = volumes.has_reflinks().unwrap_or(false);
         let text = |name: &VolumeName| CString::new(name.as_str()).expect("the name of a volume has no NUL");
         let roots = names.iter().map(|name| (text(name), text(name))).into_map();
-        Ok(Source { volumes, roots, sender, total_bytes, uncommitted: Some(0), misses: 0 })
+        let comparison = Comparison::new(os::clock::now());
+        Ok(Source { volumes, roots, sender, total_bytes, uncommitted: Some(0), misses: 0, comparison })
     }
 
     /// Limit the memory for the model of the copy.
@@ -82,13 +88,14 @@ impl<'a> Source<'a> {
     /// prevent it. After an error the connection is unusable.
     pub fn round<H: Frozen>(
         &mut self,
+        lag: Lag,
         hold: &dyn Fn() -> Result<H, ApiError>,
         check: &dyn Fn() -> Result<(), ApiError>,
         progress: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Round, ApiError> {
         let began = os::clock::now();
         let mut sent_bytes = 0;
-        let mut round = self.walk(hold, &mut |bytes| {
+        let mut round = self.walk(pace::pause(lag), hold, &mut |bytes| {
             sent_bytes += bytes;
             progress(bytes)
         })?;
@@ -106,11 +113,44 @@ impl<'a> Source<'a> {
             }
         }
         round.obstacle.take_if(|_| self.misses < pace::MISSES_MAX - 1);
-        Ok(Round { rest: pace::rest(os::clock::now().since(began), round.frozen, self.misses), ..round })
+        let now = os::clock::now();
+        let work = now.since(began);
+        let lag = Lag { now: round.cut_at.map_or(lag.now + work, |cut_at| now.since(cut_at)), ..lag };
+        Ok(Round { rest: pace::rest(work, round.frozen, self.misses, lag), ..round })
+    }
+
+    /// Whether the copy has all that was sent, and so can be compared.
+    #[must_use]
+    pub fn is_committed(&self) -> bool {
+        self.uncommitted.is_none()
+    }
+
+    /// Have the next comparison begin at the first file.
+    pub fn restart_comparison(&mut self) {
+        self.comparison.restart();
+    }
+
+    /// Continue the comparison of the contents, at its bounded rate unless it `is_urgent`. Returns the findings at its end. The
+    /// next round repairs the copy.
+    pub fn compare(&mut self, is_urgent: bool) -> Result<Option<Findings>, ApiError> {
+        let began = os::clock::now();
+        let bytes = if is_urgent { MOVE_STEP_BYTES } else { self.comparison.allowance(began) };
+        if bytes == 0 || !self.is_committed() {
+            return Ok(None);
+        }
+        loop {
+            let compared = self.sender.compare(&self.volumes.dir, self.comparison.cursor(began), bytes)?;
+            let now = os::clock::now();
+            let findings = self.comparison.record(now, compared);
+            if findings.is_some() || !is_urgent || now.since(began) >= URGENT_COMPARISON {
+                return Ok(findings);
+            }
+        }
     }
 
     fn walk<H: Frozen>(
         &mut self,
+        pause: Duration,
         hold: &dyn Fn() -> Result<H, ApiError>,
         progress: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Round, ApiError> {
@@ -119,7 +159,7 @@ impl<'a> Source<'a> {
         let mut passes = Vec::new();
         let mut settled = i64::MIN;
         let mut walked = Walked::default();
-        while pace::next(&passes) == Step::Pass {
+        while pace::next(&passes, pause) == Step::Pass {
             settled = self.volumes.file_clock()? - 1;
             walked = self.sender.ahead(trees, settled, progress)?;
             // No file has changed since the last commit, so that is still the state of the time at which this pass began.
@@ -129,11 +169,11 @@ impl<'a> Source<'a> {
             passes.push(walked.took);
         }
         let mut round = Round {
-            obstacle: Some(too_slow(&walked, self.sender.has_reflinks)),
+            obstacle: Some(too_slow(&walked, self.sender.has_reflinks, pause)),
             memory_bytes: walked.memory_bytes,
             ..Round::default()
         };
-        if pace::next(&passes) == Step::GiveUp {
+        if pace::next(&passes, pause) == Step::GiveUp {
             return Ok(round);
         }
         let still = self.volumes.still.lock().unwrap_or_else(PoisonError::into_inner);
@@ -143,8 +183,9 @@ impl<'a> Source<'a> {
             Err(error) => return Ok(Round { obstacle: Some(error.message), ..round }),
         };
         let cut_at = os::clock::now();
-        let walked = self.sender.cut(trees, settled, Box::new(Still { jobs, _nobody_new: still }), progress)?;
-        round.frozen = cut_at.since(freezing_at) + walked.took.min(STANDBY_FREEZE_MAX);
+        let walked =
+            self.sender.cut(trees, settled, (Box::new(Still { jobs, _nobody_new: still }), pause), progress)?;
+        round.frozen = cut_at.since(freezing_at) + walked.took.min(pause);
         round.cut_at = walked.is_cut.then_some(cut_at);
         Ok(round)
     }
@@ -167,8 +208,8 @@ impl<'a> Source<'a> {
 }
 
 /// The explanation of a pass that takes too long for a cut.
-fn too_slow(walked: &Walked, has_reflinks: bool) -> String {
-    let limit = format!("within the {} ms for which its jobs may be paused", STANDBY_FREEZE_MAX.as_millis());
+fn too_slow(walked: &Walked, has_reflinks: bool, pause: Duration) -> String {
+    let limit = format!("within the {} ms for which its jobs may be paused", pause.as_millis());
     match &walked.largest {
         Some((bytes, name)) if !has_reflinks && *bytes >= 32 << 20 => format!(
             "the file {:?} ({}) keeps changing, and cannot be compared {limit}; on XFS or btrfs it is compared without a pause",

@@ -16,7 +16,7 @@ use nix::fcntl::{AtFlags, FallocateFlags, OFlag, fallocate, openat};
 use nix::sys::stat::{Mode, mkdirat};
 use nix::unistd::{linkat, mkfifoat, symlinkat};
 
-use super::{Hello, Op, Reply, TransferError, Wire, failed, mirror};
+use super::{Hello, Op, Reply, TransferError, Wire, compare, failed, mirror};
 use crate::limits::{MOVE_BLOCK_BYTES, MOVE_SYNCED_FILES_MAX};
 
 /// Receive trees into `dir` until the source closes the connection. `host` names this host in errors.
@@ -66,6 +66,11 @@ pub(super) fn serve(mut wire: Wire, dir: &Path, host: &HostId, sink: &mut Sink<'
         if let Op::Write { len, .. } = op {
             data.resize(usize::try_from(len).unwrap_or(0), 0);
             wire.input.read_exact(&mut data).map_err(TransferError::Connection)?;
+        }
+        if let Op::Compare(parts) = &op {
+            let checked = state.clone().and_then(|()| Ok(compare::check_copy(dir, parts, hello.block_bytes)?));
+            wire.send(&checked)?;
+            continue;
         }
         let wants_reply = matches!(op, Op::Check | Op::Sync | Op::Commit { .. });
         // After a failure the changes are dropped until the source reads the reason.
@@ -163,7 +168,7 @@ impl Copy {
                 attributes.apply(&self.open_file(&name, OFlag::O_RDONLY)?).map_err(failed("update", &name))
             }
             Op::Link(name, first) => self.remove(&name).and_then(|()| self.link(&name, &first)),
-            Op::Next => Ok(()),
+            Op::Next | Op::Compare(_) => Ok(()),
             Op::Check => Ok(disk::check_tenant_reserve(path)?),
             Op::Sync | Op::Commit { .. } => self.sync(path).map_err(failed("sync", c".")),
         }
@@ -213,7 +218,7 @@ impl Copy {
 }
 
 /// Accept only the name of an entry, which cannot lead out of its directory.
-fn plain(name: &CStr) -> Result<&CStr, TransferError> {
+pub(super) fn plain(name: &CStr) -> Result<&CStr, TransferError> {
     let bytes = name.to_bytes();
     if matches!(bytes, b"" | b"." | b"..") || bytes.contains(&b'/') {
         return Err(TransferError::Protocol("a name is a path"));

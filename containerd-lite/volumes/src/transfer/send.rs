@@ -15,12 +15,13 @@ use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
 use stdx::IntoTree as _;
 
 use super::blocks::{self, Blocks, Hash};
+use super::compare::{self, Compared, Cursor};
 use super::cut::{Cloned, Freeze, Purpose, Walked, clone_file};
 use super::mirror::{self, Entries, Kind, Known, Mirror, Version};
 use super::{Attributes, Hello, Op, TransferError, Wire, failed};
 use crate::limits::{
     MOVE_BLOCK_BYTES, MOVE_BLOCKS_WANTED, MOVE_MEMORY_SHARE, MOVE_STEP_BYTES, MOVE_XATTR_BYTES_MAX,
-    STANDBY_CLONE_BYTES_MIN, STANDBY_CLONES_MAX, STANDBY_FREEZE_MAX, STANDBY_SPOOL_BYTES_MAX,
+    STANDBY_CLONE_BYTES_MIN, STANDBY_CLONES_MAX, STANDBY_SPOOL_BYTES_MAX,
 };
 use crate::snapshots::Frozen;
 
@@ -42,7 +43,7 @@ type Progress<'a> = dyn FnMut(u64) -> bool + 'a;
 pub struct Sender {
     wire: Wire,
     block_bytes: u64,
-    mirror: Mirror,
+    pub(super) mirror: Mirror,
     /// The limit of the model's size, in bytes.
     pub(crate) memory_bytes: u64,
     /// Whether a standby's cut can clone files.
@@ -84,16 +85,16 @@ impl Sender {
         self.wire.send(&Op::Next).map(|()| walked)
     }
 
-    /// Send a standby the state in which `jobs` are frozen, if they need not stay so for too long. Otherwise they are thawed, and
+    /// Send a standby the state in which `jobs` are frozen, if they need not stay so for longer than `pause`. Otherwise they are thawed, and
     /// the pass continues without being a cut.
     pub(crate) fn cut(
         &mut self,
         trees: (&Path, &Roots),
         settled: i64,
-        jobs: Box<dyn Frozen + '_>,
+        (jobs, pause): (Box<dyn Frozen + '_>, Duration),
         progress: &mut Progress<'_>,
     ) -> Result<Walked, TransferError> {
-        let until = os::clock::now().after(STANDBY_FREEZE_MAX);
+        let until = os::clock::now().after(pause);
         self.wire.spool = Some(Vec::new());
         let walked = self.walk(trees, (Purpose::Cut, settled), Some(Freeze { jobs, until }), progress)?;
         self.wire.send(&Op::Next).map(|()| walked)
@@ -102,6 +103,11 @@ impl Sender {
     /// Have the target make the passes so far its state of `age` ago.
     pub(crate) fn commit(&mut self, age: Duration) -> Result<(), TransferError> {
         self.wire.request(&Op::Commit { age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX) })
+    }
+
+    /// Compare about `bytes` more of a standby's committed copy and of its source in `dir`.
+    pub(crate) fn compare(&mut self, dir: &Path, cursor: &mut Cursor, bytes: u64) -> Result<Compared, TransferError> {
+        compare::step(&mut self.wire, (&mut self.mirror, self.block_bytes), (dir, cursor), bytes)
     }
 
     /// Fail if the target has.
@@ -503,7 +509,7 @@ fn find(blocks: &[(u64, Hash)], index: u64) -> Option<Hash> {
 }
 
 /// Open a regular file. `None` if it is gone, or is something else by now.
-fn open(dir: &Dir, name: &CStr) -> Result<Option<(File, FileStat)>, TransferError> {
+pub(super) fn open(dir: &Dir, name: &CStr) -> Result<Option<(File, FileStat)>, TransferError> {
     // The file may have been replaced by a FIFO, so the open must not block.
     let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let file = match openat(dir, name, flags, Mode::empty()) {

@@ -284,8 +284,9 @@ faults! {
         /// The host with the job's volume cannot run the job.
         VolumeElsewhere = "volume_elsewhere", NoCapacity,
             "A volume is stored on one host, and its jobs must run there. That host is unreachable or full.",
-            ["if the host is full, run `slipway volume move NAME`; if it is unreachable, bring it back (see `slipway status`)",
-             "if it is lost, run `slipway volume restore NAME --from-backup`, or `slipway volume decommission NAME` for an empty volume"];
+            ["if the host is unreachable, bring it back (see `slipway status`); if it is full, run `slipway volume move NAME`",
+             "if it is lost, `slipway volume promote NAME` uses the volume's standby",
+             "without a standby, run `slipway volume restore NAME --from-backup`, or `slipway volume decommission NAME` for an empty volume"];
         /// No host is accepting jobs.
         NoHostOpen = "no_host_open", NoCapacity,
             "All hosts are unreachable or draining.",
@@ -642,6 +643,14 @@ faults! {
         DatastoreNoReplica = "datastore_no_replica", Unavailable,
             "A replica is down, is still copying data, or has no host.",
             ["`slipway pg info`, `slipway redis info` or `slipway mysql info` shows its members"];
+        /// A datastore's standby needs long to apply the changes that it has received, so a failover would take as long.
+        DatastoreBehind = "datastore_behind", Unavailable,
+            "It repeats a large transaction or a change of the schema, or its host is too busy to keep up. No commit is at risk.",
+            ["it ends by itself when the standby has caught up; `slipway pg info` or `slipway mysql info` shows the backlog"];
+        /// Stored data has changed on a disk, and was not repaired from another copy.
+        CopyDamaged = "copy_damaged", Unavailable,
+            "The disk or the memory of that host is failing, or a program has changed the platform's files.",
+            ["the message names the data; replace it from a backup, and check that host's disk"];
         /// A volume's standby is missing or too far behind.
         StandbyBehind = "standby_behind", Unavailable,
             "Its host is unreachable or full, no host can take it, or a large file changes faster than it can be compared.",
