@@ -78,7 +78,7 @@ enum Command {
     /// Show the state of the hosts, the store and pending jobs
     Status,
     /// Check this host and its cluster for problems, and suggest fixes
-    Doctor,
+    Doctor(doctor::Doctor),
     /// Explain a job's placement, or why it is not running
     Why(why::Why),
     /// Show or set the number of jobs of each process type
@@ -327,7 +327,7 @@ fn dispatch(command: Command, context: &Context) -> Result<ExitCode> {
         Command::Import(args) => import::import(context, &args),
         Command::Open => open::open(context),
         Command::Status => status::status(context),
-        Command::Doctor => return doctor::doctor(context),
+        Command::Doctor(args) => return doctor::doctor(context, &args),
         Command::Ps(args) => ps::ps(context, &args),
         Command::Top(args) => top::top(context, &args),
         Command::Metrics(args) => metrics::metrics(context, &args),

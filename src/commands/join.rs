@@ -105,6 +105,7 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
         architecture: Some(types::artifact::ARCHITECTURE.to_owned()),
     };
     let reply = request_join(&address, &token, &request)?;
+    let hosts = reply.hosts.len();
     let raw = Raw { cluster: Some(reply.cluster), domain: Some(reply.domain), subnet: Some(reply.subnet), ..raw };
     let raw = Raw {
         trusted_proxies: reply.trusted_proxies,
@@ -130,10 +131,16 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
     if args.start {
         crate::commands::host::start(&joined, true)?;
         crate::commands::host::members::note_name_servers(&crate::commands::host::members::store(&joined));
+        cli::cluster::doctor::protect::note_unprotected(&Client::service(&joined.run_dir, api::controller::SERVICE));
         return Ok(());
     }
     if context.format != Format::Json {
         term::note("next: slipway host start");
+        if hosts >= 3 {
+            term::note(
+                "then: `slipway doctor --protect` lists the data that is still on one host only, and protects it",
+            );
+        }
     }
     Ok(())
 }

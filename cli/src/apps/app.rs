@@ -295,9 +295,7 @@ pub(crate) fn show(context: &Context) -> Result<()> {
             term::out(&format!("         to cancel it: slipway kill {:.8} --app {}", operation.id, app.name));
         }
     }
-    for condition in &conditions {
-        crate::cluster::status::print_condition(condition, 9);
-    }
+    crate::cluster::status::print_conditions(&conditions, 9);
     Ok(())
 }
 

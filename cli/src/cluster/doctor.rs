@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use api::controller as endpoints;
+use clap::Args;
 use serde::Serialize;
 use types::{ApiError, Code};
 
@@ -12,6 +13,7 @@ use crate::support::failure::Exit;
 use crate::support::term::{self, Format};
 
 pub mod findings;
+pub mod protect;
 
 use findings::{Finding, Seen, Weight};
 
@@ -31,7 +33,27 @@ struct Report {
     host_loss: Vec<types::host_loss::AppLoss>,
 }
 
-pub(crate) fn doctor(context: &Context) -> Result<ExitCode> {
+impl Report {
+    /// The findings that follow from no other one.
+    fn causes(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|finding| !self.findings.iter().any(|other| finding.follows_from(other)))
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Doctor {
+    /// Replicate every database, give every volume a standby and every web process a second job, after showing the cost
+    #[arg(long)]
+    protect: bool,
+    /// With --protect: do it without asking
+    #[arg(short, long, requires = "protect")]
+    yes: bool,
+}
+
+pub(crate) fn doctor(context: &Context, args: &Doctor) -> Result<ExitCode> {
+    if args.protect {
+        return protect::run(context, args.yes).map(|()| Exit::Success.into());
+    }
     let mut seen =
         if context.is_remote()? { inspect_remote(context)? } else { context.local_host()?.inspect(context)? };
     let host_loss = ask_controller(context, &mut seen);
@@ -41,7 +63,7 @@ pub(crate) fn doctor(context: &Context) -> Result<ExitCode> {
         fine: findings::fine(&seen),
         skipped: findings::skipped(&seen),
     };
-    let count = |weight| report.findings.iter().filter(|finding| finding.weight == weight).count();
+    let count = |weight| report.causes().filter(|finding| finding.weight == weight).count();
     let (wrong, unknown) = (count(Weight::Wrong), count(Weight::Unknown));
     match context.format {
         Format::Json => term::json(&report)?,
@@ -53,22 +75,29 @@ pub(crate) fn doctor(context: &Context) -> Result<ExitCode> {
     Ok(if wrong + unknown == 0 { Exit::Success } else { Exit::Failure }.into())
 }
 
-fn print(report: &Report, wrong: usize, unknown: usize) {
+fn print<'a>(report: &'a Report, wrong: usize, unknown: usize) {
     let mut counts = std::collections::BTreeMap::<&str, usize>::new();
-    for finding in &report.findings {
+    let mut print_one = |finding: &'a Finding, indent: usize| {
         let count = counts.entry(finding.code.as_str()).or_default();
         *count += 1;
         if *count > ALIKE_LISTED_MAX {
-            continue;
+            return;
         }
         let mark = match finding.weight {
+            _ if indent > 0 => " -".to_owned(),
             Weight::Wrong => term::paint("1;31", " !"),
             Weight::Unknown => term::paint("1;33", " ?"),
             Weight::Note => "  ".to_owned(),
         };
-        term::out_verbatim(&format!("{mark} {}", term::field(&finding.code.stamp(&finding.what))));
+        term::out_verbatim(&format!("{:indent$}{mark} {}", "", term::field(&finding.code.stamp(&finding.what))));
         for todo in &finding.todo {
-            term::out(&format!("     {todo}"));
+            term::out(&format!("{:indent$}     {todo}", ""));
+        }
+    };
+    for cause in report.causes() {
+        print_one(cause, 0);
+        for effect in report.findings.iter().filter(|finding| finding.follows_from(cause)) {
+            print_one(effect, 4);
         }
     }
     for (code, count) in counts.into_iter().filter(|(_, count)| *count > ALIKE_LISTED_MAX) {
@@ -87,6 +116,9 @@ fn print(report: &Report, wrong: usize, unknown: usize) {
         term::out(&format!("-- {more} more probes were not run; --json lists them"));
     }
     super::host_loss::print_apps(&report.host_loss);
+    if report.host_loss.iter().flat_map(|loss| &loss.risks).any(|risk| risk.remedy.is_some()) {
+        term::out(&format!("-> {}", protect::ADVICE));
+    }
     term::note(&match wrong {
         0 if unknown > 0 => "it is unknown whether anything is wrong: not every check has a result".to_owned(),
         0 => "nothing is wrong".to_owned(),

@@ -36,9 +36,10 @@ pub(crate) fn print_apps(apps: &[AppLoss]) {
 
 /// Parts that one command improves share a line.
 fn print_risks(loss: &AppLoss, indent: usize) {
-    let name = |risk: &LossRisk| match risk.host == loss.host {
-        true => risk.part.clone(),
-        false => format!("{} on {}", risk.part, risk.host),
+    let name = |risk: &LossRisk| {
+        let place = if risk.host == loss.host { String::new() } else { format!(" on {}", risk.host) };
+        let cause = risk.cause.as_ref().map_or_else(String::new, |cause| format!(" ({cause})"));
+        format!("{}{place}{cause}", risk.part)
     };
     for (at, risk) in loss.risks.iter().enumerate() {
         if loss.risks[..at].iter().all(|earlier| earlier.command != risk.command) {

@@ -49,9 +49,7 @@ fn print(cluster: &ClusterStatus) {
     if let Some(encryption) = cluster.encryption.as_ref().filter(|_| cluster.hosts.len() > 1) {
         term::out(&format!("Network   {}", encryption.summary()));
     }
-    for condition in health::conditions_of(cluster) {
-        print_condition(&condition, 10);
-    }
+    print_conditions(&health::conditions_of(cluster), 10);
     term::out("");
     let is_well = |host: &SeenHost| {
         let has_notes = |status: &api::host::HostStatus| !status.warnings.is_empty() || status.jobs_not_up > 0;
@@ -69,8 +67,19 @@ fn print(cluster: &ClusterStatus) {
     }
 }
 
-/// Print a condition after a label of `width` characters, and its next step below it.
-pub(crate) fn print_condition(condition: &Condition, width: usize) {
+/// Print conditions after labels of `width` characters, each with its consequences beneath it.
+pub(crate) fn print_conditions(conditions: &[Condition], width: usize) {
+    let follows = |effect: &Condition, cause: &Condition| effect.cause.as_ref() == Some(&cause.id);
+    for cause in conditions.iter().filter(|condition| !conditions.iter().any(|other| follows(condition, other))) {
+        print_condition(cause, width);
+        for effect in conditions.iter().filter(|condition| follows(condition, cause)) {
+            term::out_verbatim(&format!("{:width$}- {}", "", term::field(&effect.code.stamp(&effect.evidence))));
+            term::out(&format!("{:width$}  next: {}", "", term::field(&effect.next)));
+        }
+    }
+}
+
+fn print_condition(condition: &Condition, width: usize) {
     let label = match condition.severity {
         _ if condition.code == Fault::BackupFailed => "Backups",
         Severity::Critical => "Critical",

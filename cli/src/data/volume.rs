@@ -3,7 +3,7 @@
 //! Users name a volume within its app. Everywhere else the name starts with the app's id.
 
 mod moves;
-mod standby;
+pub(crate) mod standby;
 pub(crate) mod upload;
 
 use std::collections::BTreeMap;

@@ -101,6 +101,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway top -A --once", "all apps' jobs, once"),
     ("slipway status", "hosts, store and pending jobs"),
     ("slipway doctor", "problems of this host and its cluster, with fixes"),
+    ("slipway doctor --protect", "once there are three hosts: make every app survive the loss of one"),
     ("slipway doctor --json", "for monitoring; exits with 1 if there is a problem"),
     ("slipway why web", "the placement of all web jobs"),
     ("slipway why web.1a2b3c4d", "the placement of one job"),

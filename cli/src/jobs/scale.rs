@@ -24,7 +24,7 @@ use crate::support::plan;
 use crate::support::term::{self, Format};
 
 /// The default of `--timeout`.
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The time for which the stored counts may be others. Queued ones are stored a moment after the last deployment has ended.
 const QUEUE_LAG_MAX: Duration = Duration::from_secs(15);

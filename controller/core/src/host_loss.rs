@@ -1,23 +1,25 @@
-//! Estimates what the loss of a host costs an app, from the places of its jobs and data. `docs/benchmarks.md` has the measurements.
+//! Estimates what the loss of a host costs an app, from the places and the present state of its jobs and data. `docs/benchmarks.md` has the measurements.
 
+mod datastore;
+
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use types::datastore::Kind;
+use types::datastore::View;
 use types::host::HOST_TIMEOUT_S;
-use types::host_loss::{AppLoss, LossCost, LossRisk, LossWarning};
+use types::host_loss::{AppLoss, LossCost, LossRemedy, LossRisk, LossWarning, RemedyAction};
 use types::{AppName, Fault, HostId};
 
 /// Seconds from the end of a host timeout until a job has been placed, or a standby serves.
 const RECOVERY_S: u64 = 4;
 /// Seconds until a standby volume has been promoted, which the lease of its jobs bounds.
 const PROMOTION_S: u64 = 15;
-/// Seconds of writes that replicated Redis can lose.
-const REDIS_LOSS_S: u64 = 1;
-/// Seconds of writes that PostgreSQL's archive can lack.
-const ARCHIVE_LOSS_S: u64 = 5;
+/// Seconds by which a standby's loss can exceed its present lag: the rest before its next round, and the lease under which the jobs
+/// of a host that is cut off go on writing.
+const LAG_MARGIN_S: u64 = 15;
 
 const ADD_HOST: &str = "slipway invite";
 const BACK_UP: &str = "slipway backups setup URL";
@@ -31,11 +33,18 @@ pub struct Cluster {
     pub absent: Vec<HostId>,
     /// The hosts that vote in the store. An external store has none.
     pub voters: Vec<HostId>,
-    /// The interval of scheduled backups in seconds, if they are on.
-    pub backup_s: Option<u64>,
+    /// Whether scheduled backups are on.
+    pub has_backups: bool,
+    /// The present time, in Unix milliseconds.
+    pub now_ms: u64,
 }
 
 impl Cluster {
+    /// The seconds since a time in Unix milliseconds, and at least one.
+    fn age_s(&self, unix_ms: u64) -> u64 {
+        self.now_ms.saturating_sub(unix_ms).div_ceil(1_000).max(1)
+    }
+
     /// Whether the store still has a quorum after the loss of this host.
     fn has_quorum_without(&self, host: &HostId) -> bool {
         let left = self.voters.iter().filter(|voter| *voter != host && !self.absent.contains(voter)).count();
@@ -56,10 +65,14 @@ pub struct Part {
     pub kind: PartKind,
     /// Whether the app needs it to serve. A volume that no process mounts has only its data to lose.
     pub is_in_use: bool,
+    /// The time of its last complete scheduled backup, in Unix milliseconds.
+    pub saved_ms: Option<u64>,
+    /// The memory of one of its jobs or members, in bytes.
+    pub memory_bytes: u64,
 }
 
 /// The kinds of parts.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum PartKind {
     /// The jobs of a process type without a volume.
     Jobs {
@@ -69,7 +82,7 @@ pub enum PartKind {
     /// A volume.
     Volume(Option<StandbyCopy>),
     /// A datastore.
-    Datastore(Kind),
+    Datastore(Box<View>),
 }
 
 /// The standby of a volume.
@@ -83,45 +96,72 @@ pub struct StandbyCopy {
     pub max_loss_s: Option<u32>,
 }
 
-/// The cost to one part of losing one of its hosts, and the arguments of the command that lowers it.
-fn cost(cluster: &Cluster, part: &Part, host: &HostId) -> (LossCost, Option<String>) {
+/// The cost to one part of losing one of its hosts.
+#[derive(Clone, Debug)]
+struct Estimate {
+    cost: LossCost,
+    /// The arguments of the command that lowers it, or shows more.
+    command: Option<String>,
+    /// See [`LossRisk::cause`].
+    cause: Option<String>,
+    remedy: Option<LossRemedy>,
+}
+
+impl Estimate {
+    fn new(downtime_s: Option<u64>, data_s: Option<u64>) -> Estimate {
+        Estimate { cost: LossCost { downtime_s, data_s }, command: None, cause: None, remedy: None }
+    }
+
+    fn because(self, cause: String, command: String) -> Estimate {
+        Estimate { cause: Some(cause), command: Some(command), ..self }
+    }
+
+    fn remedy(self, command: String, action: RemedyAction, name: &str, memory_bytes: u64) -> Estimate {
+        let remedy = LossRemedy { action, name: name.to_string(), memory_bytes };
+        Estimate { command: Some(command), remedy: Some(remedy), ..self }
+    }
+}
+
+fn of_volume(cluster: &Cluster, part: &Part, copy: Option<StandbyCopy>) -> Estimate {
     let name = &part.name;
-    let left = part.hosts.iter().filter(|other| *other != host && !cluster.absent.contains(other)).count();
-    let recovery_s = u64::from(part.timeout_s) + RECOVERY_S;
-    let (downtime_s, data_s, command) = match part.kind {
-        PartKind::Jobs { .. } if left > 0 => (Some(0), Some(0), None),
-        PartKind::Jobs { is_service } => {
-            (Some(recovery_s), Some(0), (is_service && part.hosts.len() == 1).then(|| format!("scale {name}=2")))
-        }
-        PartKind::Volume(None) => (None, cluster.backup_s, Some(format!("volume standby {name} --max-loss 1m"))),
-        PartKind::Volume(Some(StandbyCopy { lag_s: None, .. })) => (None, cluster.backup_s, Some("volume".to_string())),
-        PartKind::Volume(Some(StandbyCopy { lag_s: Some(lag_s), lag_max_s, max_loss_s })) => match max_loss_s {
-            _ if lag_s > lag_max_s => (None, Some(lag_s), Some("volume".to_string())),
-            Some(max_loss_s) => (Some(recovery_s.max(PROMOTION_S)), Some(max_loss_s.into()), None),
-            None => (None, Some(lag_max_s), Some(format!("volume standby {name} --max-loss 1m"))),
-        },
-        PartKind::Datastore(kind) => {
-            let data_s = match kind {
-                Kind::Redis if left > 0 => Some(REDIS_LOSS_S),
-                _ if left > 0 => Some(0),
-                // Without scheduled backups, the archive is in the blob stores of the hosts.
-                Kind::Postgres if cluster.hosts > 1 || cluster.backup_s.is_some() => Some(ARCHIVE_LOSS_S),
-                _ => cluster.backup_s,
-            };
-            let command = (part.hosts.len() < 3)
-                .then(|| format!("{} set plan=standard --resource {name}", kind.engine().command));
-            // A primary takes writes only with a replica.
-            ((left >= 2).then_some(recovery_s), data_s, command)
-        }
+    let from_backup = Estimate::new(None, part.saved_ms.map(|saved_ms| cluster.age_s(saved_ms)));
+    let automate = |estimate: Estimate| {
+        estimate.remedy(format!("volume standby {name} --max-loss 1m"), RemedyAction::Standby, name, 0)
     };
-    (LossCost { downtime_s, data_s }, command)
+    let Some(StandbyCopy { lag_s, lag_max_s, max_loss_s }) = copy else { return automate(from_backup) };
+    let Some(lag_s) = lag_s else {
+        return from_backup.because("its standby has no complete copy within reach".to_string(), "volume".to_string());
+    };
+    let loss_s = lag_s + LAG_MARGIN_S;
+    match max_loss_s {
+        _ if lag_s > lag_max_s => {
+            Estimate::new(None, Some(loss_s)).because(format!("its standby is {lag_s} s behind"), "volume".to_string())
+        }
+        Some(max_loss_s) => {
+            Estimate::new(Some(part.recovery_s().max(PROMOTION_S)), Some(loss_s.min(max_loss_s.into())))
+        }
+        None => automate(Estimate::new(None, Some(loss_s))),
+    }
+}
+
+fn estimate(cluster: &Cluster, part: &Part, host: &HostId) -> Estimate {
+    let name = &part.name;
+    let is_left = |other: &HostId| other != host && !cluster.absent.contains(other);
+    match &part.kind {
+        PartKind::Jobs { .. } if part.hosts.iter().any(is_left) => Estimate::new(Some(0), Some(0)),
+        PartKind::Jobs { is_service: true } if part.hosts.len() == 1 => Estimate::new(Some(part.recovery_s()), Some(0))
+            .remedy(format!("scale {name}=2"), RemedyAction::Scale, name, part.memory_bytes),
+        PartKind::Jobs { .. } => Estimate::new(Some(part.recovery_s()), Some(0)),
+        PartKind::Volume(copy) => of_volume(cluster, part, *copy),
+        PartKind::Datastore(view) => datastore::estimate(cluster, part, view, host),
+    }
 }
 
 fn label(part: &Part) -> String {
-    match part.kind {
+    match &part.kind {
         PartKind::Jobs { .. } => format!("process {}", part.name),
         PartKind::Volume(_) => format!("volume {}", part.name),
-        PartKind::Datastore(kind) => format!("{} {}", kind.engine().command, part.name),
+        PartKind::Datastore(view) => format!("{} {}", view.wanted.kind.engine().command, part.name),
     }
 }
 
@@ -129,7 +169,10 @@ fn label(part: &Part) -> String {
 #[must_use]
 pub fn of_app(cluster: &Cluster, app: &AppName, parts: &[Part]) -> Option<AppLoss> {
     let part_cost = |part: &Part, host: &HostId| {
-        let (mut cost, command) = cost(cluster, part, host);
+        let Estimate { mut cost, command, cause, mut remedy } = estimate(cluster, part, host);
+        if cluster.hosts < 3 {
+            remedy = None;
+        }
         // Nothing is replaced or promoted without a quorum.
         if !cluster.has_quorum_without(host) {
             cost.downtime_s = cost.downtime_s.filter(|seconds| *seconds == 0);
@@ -138,24 +181,28 @@ pub fn of_app(cluster: &Cluster, app: &AppName, parts: &[Part]) -> Option<AppLos
             cost.downtime_s = Some(0);
         }
         let command = match command {
-            _ if cluster.hosts < 3 && cost.data_s.is_none() => Some(BACK_UP.to_string()),
+            _ if cluster.hosts < 3 && cost.data_s.is_none() && !cluster.has_backups => Some(BACK_UP.to_string()),
             _ if cluster.hosts < 3 && cost.downtime_s.is_none() => Some(ADD_HOST.to_string()),
             Some(_) if cluster.hosts == 1 => Some(ADD_HOST.to_string()),
             command => command.map(|command| format!("slipway {command} --app {app}")),
         };
-        (cost, command)
+        Estimate { cost, command, cause, remedy }
     };
     let on_host = |host: &HostId| {
-        parts.iter().filter(|part| part.hosts.contains(host)).map(|part| part_cost(part, host).0).reduce(LossCost::and)
+        parts
+            .iter()
+            .filter(|part| part.hosts.contains(host))
+            .map(|part| part_cost(part, host).cost)
+            .reduce(LossCost::and)
     };
     let hosts = parts.iter().flat_map(|part| &part.hosts);
     let (host, cost) = hosts
         .filter_map(|host| Some((host, on_host(host)?)))
         .max_by_key(|(host, cost)| (cost.rank(), Reverse(*host)))?;
     let risk = |part: &Part| {
-        let (host, (cost, command)) =
-            part.hosts.iter().map(|host| (host, part_cost(part, host))).max_by_key(|(_, (cost, _))| cost.rank())?;
-        Some(LossRisk { part: label(part), host: host.clone(), cost, command: command? })
+        let estimates = part.hosts.iter().map(|host| (host, part_cost(part, host)));
+        let (host, Estimate { cost, command, cause, remedy }) = estimates.max_by_key(|(_, one)| one.cost.rank())?;
+        Some(LossRisk { part: label(part), host: host.clone(), cost, command: command?, cause, remedy })
     };
     let mut risks = Vec::from_iter(parts.iter().filter_map(risk));
     risks.sort_by_key(|risk| Reverse(risk.cost.rank()));
@@ -174,7 +221,8 @@ pub fn two_voters(cluster: &Cluster) -> Option<LossWarning> {
 /// The warning about a datastore with several members on one host.
 #[must_use]
 pub fn shared_host(cluster: &Cluster, app: &AppName, part: &Part) -> Option<LossWarning> {
-    let PartKind::Datastore(kind) = part.kind else { return None };
+    let PartKind::Datastore(view) = &part.kind else { return None };
+    let kind = view.wanted.kind;
     let count = |host: &HostId| part.hosts.iter().filter(|other| *other == host).count();
     let host = part.hosts.iter().find(|host| count(host) > 1)?;
     let message = format!(
@@ -194,113 +242,15 @@ impl Part {
     /// A part with the default host timeout, unless one is set.
     #[must_use]
     pub fn new(name: String, kind: PartKind, hosts: Vec<HostId>, timeout_s: Option<u32>) -> Part {
-        Part { name, hosts, timeout_s: timeout_s.unwrap_or(HOST_TIMEOUT_S), kind, is_in_use: true }
+        let timeout_s = timeout_s.unwrap_or(HOST_TIMEOUT_S);
+        Part { name, hosts, timeout_s, kind, is_in_use: true, saved_ms: None, memory_bytes: 0 }
+    }
+
+    /// The seconds until a replacement or a standby serves.
+    fn recovery_s(&self) -> u64 {
+        u64::from(self.timeout_s) + RECOVERY_S
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn hosts(letters: &str) -> Vec<HostId> {
-        letters.chars().map(|letter| HostId::parse(&letter.to_string()).unwrap()).collect()
-    }
-
-    fn cluster(count: usize, voters: &str, backup_s: Option<u64>) -> Cluster {
-        Cluster { hosts: count, absent: Vec::new(), voters: hosts(voters), backup_s }
-    }
-
-    fn part(kind: PartKind, on: &str) -> Part {
-        Part::new("x".to_string(), kind, hosts(on), None)
-    }
-
-    fn told(cluster: &Cluster, parts: &[Part]) -> String {
-        let loss = of_app(cluster, &AppName::parse("shop").unwrap(), parts).unwrap();
-        format!(
-            "{}: {}{}",
-            loss.host,
-            loss.summary,
-            String::from_iter(loss.risks.iter().map(|risk| format!("; {}", risk.command)))
-        )
-    }
-
-    #[test]
-    fn each_part_has_its_cost_and_its_command() {
-        let web = PartKind::Jobs { is_service: true };
-        let copy = |lag_s, max_loss_s| PartKind::Volume(Some(StandbyCopy { lag_s, lag_max_s: 15, max_loss_s }));
-        for (kind, on, expected) in [
-            (web, "ab", "no downtime, no data lost"),
-            (web, "a", "down for about 8 s, no data lost; slipway scale x=2 --app shop"),
-            (
-                PartKind::Volume(None),
-                "a",
-                "down until an operator acts, up to 6 h of writes lost; slipway volume standby x --max-loss 1m --app shop",
-            ),
-            (copy(Some(2), Some(25)), "a", "down for about 15 s, up to 25 s of writes lost"),
-            (
-                copy(Some(300), Some(25)),
-                "a",
-                "down until an operator acts, up to 5 min of writes lost; slipway volume --app shop",
-            ),
-            (
-                copy(None, Some(25)),
-                "a",
-                "down until an operator acts, up to 6 h of writes lost; slipway volume --app shop",
-            ),
-            (PartKind::Datastore(Kind::Mysql), "abc", "down for about 8 s, no data lost"),
-            (PartKind::Datastore(Kind::Redis), "abc", "down for about 8 s, up to 1 s of writes lost"),
-            (PartKind::Datastore(Kind::Mysql), "aab", "down until an operator acts, no data lost"),
-            (
-                PartKind::Datastore(Kind::Postgres),
-                "a",
-                "down until an operator acts, up to 5 s of writes lost; slipway pg set plan=standard --resource x --app shop",
-            ),
-        ] {
-            assert_eq!(told(&cluster(3, "abc", Some(21_600)), &[part(kind, on)]), format!("a: {expected}"));
-        }
-    }
-
-    #[test]
-    fn worst_host_is_that_of_the_data_and_a_small_cluster_needs_hosts_or_backups() {
-        let parts = [part(PartKind::Jobs { is_service: false }, "a"), part(PartKind::Volume(None), "b")];
-        assert!(
-            told(&cluster(3, "abc", None), &parts)
-                .starts_with("b: down until an operator acts, all data on it lost; slipway volume standby")
-        );
-        assert!(told(&cluster(2, "a", None), &parts).ends_with("; slipway backups setup URL; slipway invite"));
-        assert_eq!(told(&cluster(2, "b", None), &parts[..1]), "a: down for about 8 s, no data lost");
-    }
-
-    #[test]
-    fn second_lost_host_ends_the_failovers_and_an_unused_volume_stops_nothing() {
-        let copy = PartKind::Volume(Some(StandbyCopy { lag_s: Some(1), lag_max_s: 15, max_loss_s: Some(25) }));
-        let without_c = |count, voters| Cluster { absent: hosts("c"), ..cluster(count, voters, None) };
-        assert!(told(&without_c(3, "abc"), &[part(copy, "a")]).starts_with("a: down until an operator acts"));
-        assert!(told(&without_c(5, "abcde"), &[part(copy, "a")]).starts_with("a: down for about 15 s"));
-        let mysql = part(PartKind::Datastore(Kind::Mysql), "abc");
-        assert!(told(&without_c(5, "abcde"), &[mysql]).starts_with("a: down until an operator acts"));
-        let spare = Part { is_in_use: false, ..part(PartKind::Volume(None), "a") };
-        assert!(told(&cluster(1, "a", Some(60)), core::slice::from_ref(&spare)).ends_with("; slipway invite"));
-        assert!(told(&cluster(3, "abc", None), &[spare]).starts_with("a: no downtime, all data on it lost"));
-    }
-
-    #[test]
-    fn two_voters_and_members_on_one_host_are_warned_of() {
-        assert_eq!(
-            ["a", "ab", "abc"].map(|voters| two_voters(&cluster(3, voters, None)).is_some()),
-            [false, true, false]
-        );
-        let warning = |on| {
-            shared_host(
-                &cluster(2, "a", None),
-                &AppName::parse("shop").unwrap(),
-                &part(PartKind::Datastore(Kind::Redis), on),
-            )
-        };
-        assert_eq!(warning("abc"), None);
-        let codes = [two_voters(&cluster(2, "ab", None)), warning("aaa")]
-            .map(|found| testkit::codes::record(found.unwrap().code));
-        assert_eq!(codes, [Fault::TwoVoters, Fault::MembersShareHost]);
-        assert!(warning("abb").unwrap().message.contains("2 of its 3 members on b"));
-    }
-}
+mod tests;

@@ -155,6 +155,13 @@ pub(crate) fn address(controller: &Controller) -> Result<Address, ApiError> {
 pub(crate) fn warning(controller: &Controller, address: &Address) -> Result<Option<String>, ApiError> {
     let app = app(&controller.store)?.id;
     let is_up = controller.view.up_counts(&controller.store, [&app].into_iter())?.iter().any(|up| !up.is_empty());
+    let public = addresses(controller)?.into_iter().find(|other| !is_localhost(&other.domain));
+    if let Some(public) = public.filter(|_| is_up && is_localhost(&address.domain)) {
+        return Ok(Some(format!(
+            "this link opens only on a host of the cluster, because {} has no certificate; after `slipway acme on`, links use that name",
+            public.domain
+        )));
+    }
     Ok(match (is_up, address.lacks_certificate) {
         (false, _) => Some(format!("the dashboard is not running: `slipway ps --app {APP}` shows why")),
         (true, true) => Some(format!(

@@ -84,3 +84,6 @@ pub(crate) const ENCRYPTION_CHANGE_MS_MAX: u64 = 30 * SECOND;
 
 /// The share of its memory that the store or a system app may use without a warning.
 pub(crate) const MEMORY_PERCENT_MAX: u64 = 80;
+
+/// The backlog of a datastore's standby, in seconds, above which a failover takes more than twice as long as usual.
+pub(crate) const BACKLOG_S_MAX: u32 = 10;

@@ -96,4 +96,7 @@ pub struct Condition {
     pub evidence: String,
     /// The next step, with its command in backticks.
     pub next: String,
+    /// The id of the condition that this one follows from, if that is the loss of a host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
 }

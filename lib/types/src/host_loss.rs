@@ -88,6 +88,35 @@ pub struct LossRisk {
     pub cost: LossCost,
     /// The command.
     pub command: String,
+    /// The reason why it is worse off now than it was set up to be.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// The change that the command makes, if it protects the part with the hosts that there are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<LossRemedy>,
+}
+
+/// A change that protects a part of an app against the loss of a host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LossRemedy {
+    /// The kind of change.
+    pub action: RemedyAction,
+    /// The process type, the volume, or the id of the resource.
+    pub name: String,
+    /// The memory that it reserves in addition, in bytes.
+    pub memory_bytes: u64,
+}
+
+/// The kinds of [`LossRemedy`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum RemedyAction {
+    /// Run two jobs of a process type.
+    Scale,
+    /// Give a volume a standby that is promoted within a loss of a minute.
+    Standby,
+    /// Give a datastore the plan `standard`.
+    Replicate,
 }
 
 /// An arrangement that survives less than it seems to.

@@ -103,10 +103,20 @@ struct ConditionFields {
     subject: Subject,
     severity: Severity,
     since_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<String>,
+}
+
+impl Finding {
+    /// Whether this is a consequence of `other`.
+    pub(super) fn follows_from(&self, other: &Finding) -> bool {
+        let cause = self.condition.as_ref().and_then(|condition| condition.cause.as_ref());
+        cause.is_some() && cause == other.condition.as_ref().map(|condition| &condition.id)
+    }
 }
 
 impl From<Condition> for Finding {
-    fn from(Condition { id, code, subject, severity, since_ms, evidence, next }: Condition) -> Finding {
+    fn from(Condition { id, code, subject, severity, since_ms, evidence, next, cause }: Condition) -> Finding {
         let general = found(code, evidence);
         let weight = match (code, severity) {
             (Fault::CheckUnknown, _) => Weight::Unknown,
@@ -116,7 +126,7 @@ impl From<Condition> for Finding {
         Finding {
             weight,
             todo: if general.todo.first() == Some(&next) { general.todo.clone() } else { vec![next] },
-            condition: Some(ConditionFields { id, subject, severity, since_ms }),
+            condition: Some(ConditionFields { id, subject, severity, since_ms, cause }),
             ..general
         }
     }

@@ -20,6 +20,9 @@ use crate::support::term::{self, Format};
 /// Time for which the first copy may report an obstacle before the command stops waiting.
 const OBSTACLE_MAX: Duration = Duration::from_secs(20);
 
+/// The cost of a standby.
+pub(crate) const LEASE_WARNING: &str = "warning: the jobs of a volume with a standby stop after 9 seconds without a quorum of the store, or without their host's daemon";
+
 #[derive(Debug, Args)]
 pub(super) struct Set {
     /// The volume; the other volumes of its jobs are copied with it
@@ -65,6 +68,22 @@ pub(super) fn describe(status: &StandbyStatus) -> Vec<String> {
         .filter(|ms| *ms > 0)
         .map_or_else(String::new, |ms| format!("; the last copy paused its jobs for {ms} ms"));
     let mut lines = vec![format!("{level}the standby of {} {}{pause}; {promotion}", names(standby), status.describe())];
+    if let Some(compared_ms) = status.report.compared_ms {
+        let repairs = match status.report.repaired_files {
+            0 => String::new(),
+            count => {
+                format!("; damaged files of the copy that were sent again: {count}, so check the disk of its host")
+            }
+        };
+        lines.push(format!("its contents were last compared {} ago{repairs}", term::age(compared_ms)));
+    }
+    for file in &status.report.damaged {
+        lines.push(format!(
+            "warning: the file {:?} is damaged on {}, and intact in the standby",
+            os::text::plain(file),
+            standby.from
+        ));
+    }
     lines.extend(standby.promoted.as_ref().map(|last| {
         let [at, copy] = [last.at_ms, last.copy_ms].map(WallTime::from_unix_millis);
         format!("{} left {} by a promotion at {at}, with the data of {copy}", names(standby), last.from)
@@ -93,9 +112,7 @@ pub(super) fn set(context: &Context, controller: &Client, app: &App, args: &Set)
         )?,
     };
     if !args.off {
-        term::note(
-            "warning: a host that loses the store's majority for 9 seconds stops the jobs of volumes with a standby",
-        );
+        term::note(LEASE_WARNING);
     }
     let lines = match (args.off, args.no_wait) {
         (true, _) => vec![format!("Removed the standby of {}", names(&standby))],
@@ -109,7 +126,7 @@ pub(super) fn set(context: &Context, controller: &Client, app: &App, args: &Set)
     Ok(())
 }
 
-fn await_copy(controller: &Client, app: &App, name: &str) -> Result<StandbyStatus> {
+pub(crate) fn await_copy(controller: &Client, app: &App, name: &str) -> Result<StandbyStatus> {
     let follower = Follower::new(format!("the copy continues; `slipway volume --app {}` shows its progress", app.name));
     let mut healthy_at = os::clock::now();
     loop {

@@ -375,6 +375,10 @@ impl Walk<'_> {
                 task: tasks::as_asked(task),
             })?;
         }
+        for standby in api::standbys::STANDBYS.list(self.store, &id)?.0.into_iter().map(|row| row.value) {
+            let volume = standby.name().to_owned();
+            self.add(&BackupObject::Standby { app: app.id.clone(), volume, max_loss_s: standby.max_loss_s })?;
+        }
         Ok(())
     }
 }

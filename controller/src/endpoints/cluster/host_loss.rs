@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::backup_tables::{SAVED_DATASTORES, SAVED_VOLUMES};
 use api::cell::{CLUSTER, FORMATIONS, HOST_TIMEOUTS, PRESENCE};
 use api::controller as endpoints;
 use api::entry::EntryStatus;
@@ -55,9 +56,8 @@ fn report(controller: &Controller, apps: &[App], standbys: &[StandbyStatus]) -> 
             .map(|host| host.id.clone())
             .filter(|id| voters.iter().any(|voter| voter == id.as_str()))
             .collect(),
-        backup_s: api::backup_tables::settings(store)?
-            .filter(|settings| !settings.read_only)
-            .map(|settings| settings.schedule.every_s),
+        has_backups: api::backup_tables::settings(store)?.is_some_and(|settings| !settings.read_only),
+        now_ms: os::clock::wall().unix_millis(),
     };
     let mut report = HostLossReport { apps: Vec::new(), warnings: Vec::from_iter(host_loss::two_voters(&cluster)) };
     if cluster.hosts > 1 && !entry.follows_hosts() && !controller.domain()?.ends_with("localhost") {
@@ -111,12 +111,9 @@ fn parts(
             let own = jobs.iter().filter(|job| job.process_type == *kind && job.release == app.release);
             let hosts = own.filter_map(|job| job.host_id.clone()).collect();
             let timeout_s = timeouts.get(app.id.as_str()).and_then(|own| own.of(kind)).or(timeout_s(CLUSTER));
-            parts.push(Part::new(
-                kind.to_string(),
-                PartKind::Jobs { is_service: spec.service.is_some() },
-                hosts,
-                timeout_s,
-            ));
+            let jobs = PartKind::Jobs { is_service: spec.service.is_some() };
+            let memory_bytes = spec.resources.memory_bytes.unwrap_or(0);
+            parts.push(Part { memory_bytes, ..Part::new(kind.to_string(), jobs, hosts, timeout_s) });
         }
     }
     for (name, home) in volumes.into_iter().filter(|(name, home)| !home.is_disposable(name.as_str())) {
@@ -132,16 +129,22 @@ fn parts(
         });
         let short = name.within(&app.id).to_owned();
         let part = Part::new(short, PartKind::Volume(copy), vec![home.host], timeout_s(app.id.as_str()));
-        parts.push(Part { is_in_use: is_mounted, ..part });
+        let saved_ms = SAVED_VOLUMES.get(store, &[name.as_str()])?.map(|row| row.value.at_ms);
+        parts.push(Part { is_in_use: is_mounted, saved_ms, ..part });
     }
     for resource in resources::of_app(store, &app.id)? {
         let id = resource.value.id.as_str();
-        let Some(wanted) = api::datastore::WANTED.get(store, &[id, api::datastore::WANTED_ID])?.map(|row| row.value)
-        else {
-            continue;
-        };
-        let hosts = wanted.seats.into_values().map(|slot| slot.host).collect();
-        parts.push(Part::new(format!("{id:.8}"), PartKind::Datastore(wanted.kind), hosts, timeout_s(id)));
+        let Some(view) = api::datastore::view(store, id)? else { continue };
+        let hosts = view.wanted.seats.values().map(|slot| slot.host.clone()).collect();
+        let saved_ms =
+            SAVED_DATASTORES.get(store, &[id])?.map(|row| row.value.saved_ms).filter(|saved_ms| *saved_ms > 0);
+        let formations = FORMATIONS.list(store, &[id])?.0;
+        let members =
+            formations.iter().flat_map(|row| row.value.processes.values()).filter(|process| process.count > 0);
+        let memory_bytes =
+            members.filter_map(|process| process.template.spec.resources.memory_bytes).max().unwrap_or(0);
+        let part = Part::new(format!("{id:.8}"), PartKind::Datastore(Box::new(view)), hosts, timeout_s(id));
+        parts.push(Part { saved_ms, memory_bytes, ..part });
     }
     Ok(parts)
 }

@@ -1,7 +1,7 @@
 //! Standbys of an app's volumes.
 
 use api::cell::{PRESENCE, VOLUMES};
-use api::controller::{StandbySettings, VolumeMove};
+use api::controller::{Restored, StandbySettings, VolumeMove};
 use api::standbys::{LOSS_S_MIN, STANDBYS, Standby};
 use rpc_server::serve::Call;
 use store_client::table::Row;
@@ -120,6 +120,44 @@ pub(crate) fn set(controller: &Controller, call: &Call, settings: &StandbySettin
         ))
     })?;
     Ok(standby)
+}
+
+/// Restore a standby's settings, unless the volume has one. It gets a host as soon as there is another.
+pub(crate) fn restore(
+    controller: &Controller,
+    call: &Call,
+    app: &App,
+    name: &str,
+    max_loss_s: Option<u32>,
+) -> Result<Restored, ApiError> {
+    let store = &controller.store;
+    let standby = match draft(controller, app, name) {
+        Ok(draft) => Standby { max_loss_s, ..draft },
+        Err(error) if error.retryable => return Err(error),
+        // A backup file has no volumes.
+        Err(error) => {
+            let loss = max_loss_s.map_or_else(String::new, |loss_s| format!(" --max-loss {loss_s}s"));
+            let warning = format!(
+                "the standby of volume {name} of {0} was not restored: {1}; `slipway volume standby {name}{loss} --app {0}` adds it",
+                app.name, error.message
+            );
+            return Ok(Restored { warning: Some(warning) });
+        }
+    };
+    let (is_new, _) = controller.writer.commit(call, || {
+        for volume in &standby.volumes {
+            if standbys::of_volume(store, &app.id, volume)?.is_some() {
+                return Ok((Change::new(), false));
+            }
+        }
+        let change = standbys::put(Change::new(), None, &standby);
+        Ok((change.tell(Some(&app.id), "volume_standby", name, json(&standby)), true))
+    })?;
+    let mut restored = Restored::default();
+    if is_new && PRESENCE.count(store, &[])? < 2 {
+        restored.warning = Some(format!("the standby of volume {name} of {} waits for a second host", app.name));
+    }
+    Ok(restored)
 }
 
 /// `DELETE /apps/:app/volumes/:volume/standby`

@@ -7,11 +7,11 @@ use types::app::App;
 use types::provider::Resource;
 use types::{AppId, AppName, ArtifactId, Digest};
 
-/// Whether an object starts jobs, and so has to wait for its app's data. Returns that app.
+/// Whether an object starts jobs or copies a volume, and so has to wait for its app's data. Returns that app.
 pub(crate) fn starts(object: &BackupObject) -> Option<&AppId> {
     match object {
         BackupObject::Formation(formation) => Some(&formation.app),
-        BackupObject::Task { app, .. } => Some(app),
+        BackupObject::Task { app, .. } | BackupObject::Standby { app, .. } => Some(app),
         _ => None,
     }
 }
@@ -100,6 +100,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         BackupObject::Registries(record) => record.app.as_ref().is_some_and(has),
         BackupObject::AppNetwork { app, .. }
         | BackupObject::Repository { app, .. }
+        | BackupObject::Standby { app, .. }
         | BackupObject::Task { app, .. } => has(app),
         // These belong to the cluster. Restoring a revoked key or token with an app would be a surprise.
         BackupObject::Keep(_)

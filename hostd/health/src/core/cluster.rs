@@ -82,7 +82,10 @@ fn quorum(seen: &Observation, report: &mut Report) {
             "{present} of the store's {} voters answer, and it needs {needed}: one more failure stops all changes",
             voters.len()
         );
-        report.add(of_cluster("quorum-margin", Fault::QuorumAtRisk, Warning, &evidence).effect_if(true));
+        let lost = seen.absent_host(|host| voters.iter().any(|voter| voter == host.as_str()));
+        report.add(
+            of_cluster("quorum-margin", Fault::QuorumAtRisk, Warning, &evidence).effect_if(true).follows_loss_of(lost),
+        );
     } else if let awaited @ [_, ..] = seen.cluster.store.awaited.as_slice() {
         let evidence =
             format!("the store has only {} voters, because {} cannot vote yet", voters.len(), awaited.join(", "));
@@ -127,7 +130,8 @@ fn warnings(seen: &Observation, host: &HostId, status: &HostStatus, report: &mut
         let evidence = format!("{host}: {warning}");
         report.add(match code {
             Fault::HostsCutOff => {
-                of_cluster(NETWORK, code, Critical, &evidence).effect_if(are_peers_absent(seen, warning))
+                let lost = absent_peer(seen, warning);
+                of_cluster(NETWORK, code, Critical, &evidence).effect_if(lost.is_some()).follows_loss_of(lost)
             }
             Fault::CrashLoop if datastores::member_in(seen, warning).is_some() => continue,
             Fault::CrashLoop => of_host(host, &format!("{code}/{}", crashing_app(warning)), code, Critical, &evidence),
@@ -148,11 +152,14 @@ pub(super) fn crashing_app(warning: &str) -> &str {
     warning.split('/').next().unwrap_or_default()
 }
 
-/// Whether a warning or a probe is about paths to other hosts, and all of those are absent.
-fn are_peers_absent(seen: &Observation, text: &str) -> bool {
+/// One of the hosts whose paths a warning or a probe is about, if all of those are absent.
+fn absent_peer<'a>(seen: &'a Observation, text: &str) -> Option<&'a HostId> {
     let after = ["do not reach those of ", "to a job on "].into_iter().flat_map(|words| text.split(words).skip(1));
     let peers = Vec::from_iter(after.filter_map(|rest| rest.split([':', ' ']).next()));
-    !peers.is_empty() && peers.iter().all(|peer| seen.is_absent(peer))
+    if !peers.iter().all(|peer| seen.is_absent(peer)) {
+        return None;
+    }
+    seen.absent_host(|host| peers.contains(&host.as_str()))
 }
 
 /// The median clock is taken to be right, so that the observer's own wrong clock is not blamed on all other hosts.
@@ -192,7 +199,7 @@ fn encryption(seen: &Observation, report: &mut Report) {
     if !status.waiting.is_empty() && seen.now_ms.saturating_sub(status.requested_ms) > ENCRYPTION_CHANGE_MS_MAX {
         let evidence = format!("{}, but {}", status.summary(), status.waiting.join("; "));
         let found = of_cluster("encryption", Fault::EncryptionStalled, Warning, &evidence);
-        report.add(found.effect_if(seen.has_absent_host()));
+        report.add(found.effect_if(seen.has_absent_host()).follows_loss_of(seen.absent_host(|_| true)));
     }
 }
 
@@ -207,7 +214,8 @@ fn probes(seen: &Observation, report: &mut Report) {
                 of_cluster(NETWORK, Fault::JobNetworkBlocked, Critical, &format!("{}: {}", host.host, probe.detail));
             // A failed probe was already repeated.
             let found = found.next("`slipway doctor` names the rule or setting to change".to_owned()).hold(0);
-            report.add(found.effect_if(seen.is_absent(host.host.as_str()) || are_peers_absent(seen, &probe.detail)));
+            let lost = seen.absent_host(|id| *id == host.host).or_else(|| absent_peer(seen, &probe.detail));
+            report.add(found.effect_if(lost.is_some()).follows_loss_of(lost));
         }
     }
 }

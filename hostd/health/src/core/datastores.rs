@@ -9,7 +9,7 @@ use types::datastore::{Kind, Status, View};
 use super::cluster::crashing_app;
 use super::observation::{Objects, Observation};
 use super::report::{Found, Report, unowned};
-use crate::limits::LONG_HOLD_MS;
+use crate::limits::{BACKLOG_S_MAX, LONG_HOLD_MS};
 
 pub(super) fn check(seen: &Observation, report: &mut Report) {
     backups(seen, report);
@@ -98,6 +98,8 @@ fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Fo
     let users = Vec::from_iter(users.map(|user| user.name.as_str()));
     let user = if users.len() > 1 { "APP" } else { users.first()? };
     let title = format!("datastore {} of {}", wanted.name, users.join(", "));
+    let is_missing = |(slot, _): &(&u8, _)| !view.members.contains_key(*slot);
+    let lost = seen.absent_host(|host| wanted.seats.iter().filter(is_missing).any(|(_, slot)| slot.host == *host));
     let found = |code, severity, evidence: String| {
         let subject = objects.subject("datastore", wanted.name.to_string(), Some(&wanted.app));
         let command = wanted.kind.engine().command;
@@ -106,6 +108,7 @@ fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Fo
         Found::new(format!("datastore/{}", wanted.app), code, subject, severity, &evidence)
             .next(next)
             .hold(LONG_HOLD_MS)
+            .follows_loss_of(lost)
     };
     let status = |slot: &u8| view.members.get(slot).map(|member| member.report.status);
     let unready: Vec<u8> = wanted.seats.keys().copied().filter(|slot| !view.is_ready(*slot)).collect();
@@ -135,7 +138,12 @@ fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Fo
     }
     let ready = wanted.seats.len() - unready.len();
     if ready >= usize::from(wanted.members) {
-        return None;
+        let (slot, _) = view.members.iter().find(|(_, member)| member.report.backlog_s > Some(BACKLOG_S_MAX))?;
+        // The figure stays out of the evidence, which changes only when the facts do.
+        let evidence = format!(
+            "a failover of {title} would wait for m{slot}, which needs more than {BACKLOG_S_MAX} s to apply the changes that it has"
+        );
+        return Some(found(Fault::DatastoreBehind, Warning, evidence));
     }
     let is_copying = !unready.is_empty() && unready.iter().all(|slot| status(slot) == Some(Status::Building));
     let detail = if unready.is_empty() { "no host has a slot for the others".to_owned() } else { members };
@@ -152,6 +160,9 @@ fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Fo
 fn describe(view: &View, slot: u8) -> String {
     let host = view.wanted.seats.get(&slot).map(|slot| slot.host.to_string()).unwrap_or_default();
     let Some(member) = view.members.get(&slot) else { return format!("m{slot} on {host} is not running") };
+    if let (None, Some(work)) = (&member.report.trouble, &member.report.waits_for) {
+        return format!("m{slot} on {host} waits for {work}");
+    }
     let state = match (&member.report.trouble, member.report.status) {
         (Some(error), _) => return format!("m{slot} on {host} has failed: {error}"),
         (_, Status::Starting) => "is starting",

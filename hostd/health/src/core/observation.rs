@@ -60,6 +60,11 @@ impl Observation {
         self.cluster.hosts.iter().any(|host| host.status.is_none())
     }
 
+    /// The first host that does not answer and satisfies the predicate.
+    pub(super) fn absent_host(&self, is_it: impl Fn(&HostId) -> bool) -> Option<&HostId> {
+        self.cluster.hosts.iter().filter(|host| host.status.is_none()).map(|host| &host.id).find(|id| is_it(id))
+    }
+
     pub(super) fn is_absent(&self, id: &str) -> bool {
         self.cluster.hosts.iter().any(|host| host.id.as_str() == id && host.status.is_none())
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use api::standbys::Standby;
 use stdx::IntoTree as _;
 use types::app::DeploymentStatus;
 use types::cell::{ProcessCondition, VolumeHome};
@@ -67,6 +68,7 @@ fn missing_jobs(objects: &Objects, jobs_up: &BTreeMap<(AppId, ProcessType), u32>
             let next = format!("`slipway why {process_type} --app {}` has details", app.name);
             let is_explained =
                 report.has(SCHEDULER) || report.has(&format!("blocked/{key}")) || report.has(&format!("crash/{key}"));
+            let found = found.beside(report.get(&format!("blocked/{key}")));
             report.add(found.next(next).only_after(JOBS_MISSING_MS).effect_if(is_explained));
         }
     }
@@ -100,13 +102,43 @@ fn scheduling(
         let evidence = format!("{process}: {} wait for a host; {}", condition.blocked, condition.reason);
         let found = Found::new(format!("blocked/{key}"), code, subject.clone(), Critical, &evidence);
         let next = format!("{}; {why}", found.condition.next);
-        report.add(found.next(next).effect_if(is_effect));
+        let found = found.next(next).effect_if(is_effect);
+        match app {
+            Some((id, _)) if code == Fault::VolumeElsewhere => add_volume_elsewhere(seen, id, found, report),
+            _ => report.add(found),
+        }
     }
     let id = format!("crash/{key}");
     if condition.backoff_ms > 0 && !report.has(&id) {
         let evidence = format!("{process} has ended {} times in a row", condition.crashes);
         let found = Found::new(id, Fault::CrashLoop, subject, Critical, &evidence);
         report.add(found.next(crash_advice(name, process_type)).effect_if(is_effect));
+    }
+}
+
+/// Add the condition of jobs whose volume is on a host that cannot run them, with the advice that loses least.
+fn add_volume_elsewhere(seen: &Observation, app: &AppId, found: Found, report: &mut Report) {
+    let Some(objects) = &seen.objects else { return report.add(found) };
+    if let Some(view) = objects.datastores.iter().find(|view| view.wanted.app == *app) {
+        let lost = seen.absent_host(|host| view.wanted.seats.values().any(|slot| slot.host == *host));
+        // The datastore's own condition names the missing member, and no volume needs to move.
+        if lost.is_none() || view.serving().is_none() {
+            report.add(found.follows_loss_of(lost));
+        }
+        return;
+    }
+    let is_stranded = |standby: &&Standby| standby.app == *app && seen.is_absent(standby.from.as_str());
+    match objects.standbys.iter().filter(|standby| standby.to.is_some()).find(is_stranded) {
+        Some(standby) => {
+            let next = format!(
+                "bring {} back, or `slipway volume promote {} --app {}` starts the jobs on the volume's standby",
+                standby.from,
+                standby.name(),
+                objects.apps[app].name
+            );
+            report.add(found.next(next).follows_loss_of(Some(&standby.from)));
+        }
+        None => report.add(found.follows_loss_of(seen.absent_host(|_| true))),
     }
 }
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use stdx::IntoTree as _;
-use types::Fault;
 use types::condition::{Condition, Severity, Subject};
+use types::{Fault, HostId};
 
 use crate::limits::{EVIDENCE_CHARS_MAX, HOLD_MS};
 
@@ -25,7 +25,8 @@ impl Found {
     /// A condition whose next step is the first advice of its code.
     pub(crate) fn new(id: String, code: Fault, subject: Subject, severity: Severity, evidence: &str) -> Found {
         let next = code.entry().todo.first().copied().unwrap_or_default().to_owned();
-        let condition = Condition { id, code, subject, severity, since_ms: 0, evidence: one_line(evidence), next };
+        let condition =
+            Condition { id, code, subject, severity, since_ms: 0, evidence: one_line(evidence), next, cause: None };
         Found { condition, hold_ms: HOLD_MS, is_effect: false, is_tentative: false }
     }
 
@@ -47,6 +48,18 @@ impl Found {
     /// Make a state a problem only once it has lasted for this time.
     pub(crate) fn only_after(self, hold_ms: u64) -> Found {
         Found { hold_ms, is_tentative: true, ..self }
+    }
+
+    /// List it beneath the condition of a host that does not answer, if there is one.
+    pub(crate) fn follows_loss_of(mut self, host: Option<&HostId>) -> Found {
+        self.condition.cause = host.map(|host| format!("host/{host}/absent"));
+        self
+    }
+
+    /// List it beneath the same condition as another one.
+    pub(crate) fn beside(mut self, other: Option<&Found>) -> Found {
+        self.condition.cause = other.and_then(|other| other.condition.cause.clone());
+        self
     }
 
     pub(crate) fn effect_if(self, is_effect: bool) -> Found {
@@ -85,10 +98,16 @@ impl Report {
             return;
         };
         let evidence = one_line(&format!("{}; {}", first.condition.evidence, found.condition.evidence));
+        let cause = first.condition.cause.clone().filter(|_| found.condition.cause.is_some());
         if (!found.is_effect, found.condition.severity) > (!first.is_effect, first.condition.severity) {
             *first = found;
         }
         first.condition.evidence = evidence;
+        first.condition.cause = cause;
+    }
+
+    pub(crate) fn get(&self, id: &str) -> Option<&Found> {
+        self.positions.get(id).map(|at| &self.found[*at])
     }
 
     pub(crate) fn has(&self, id: &str) -> bool {

@@ -18,7 +18,8 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
         let name = standby.name();
         let found = |code, severity, evidence: String| {
             let subject = objects.subject("volume", format!("{app}/{name}"), Some(&standby.app));
-            Found::new(format!("standby/{}", standby.id), code, subject, severity, &evidence)
+            let lost = seen.absent_host(|host| *host == standby.from || standby.to.as_ref() == Some(host));
+            Found::new(format!("standby/{}", standby.id), code, subject, severity, &evidence).follows_loss_of(lost)
         };
         let reason = standby.problem.as_ref().or(status.report.error.as_ref());
         let because = reason.map_or_else(String::new, |reason| format!(": {reason}"));
@@ -33,6 +34,14 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
                 );
                 report.add(found(Fault::VolumeElsewhere, Critical, evidence).next(next));
             }
+        } else if let Some(file) = status.report.damaged.first() {
+            let evidence =
+                format!("the file {file:?} of volume {name} of {app} has changed on {} without a write", standby.from);
+            let next = format!(
+                "`slipway volume promote {name} --app {app}` switches to the standby, which has the file as it was written; then check the disk of {}",
+                standby.from
+            );
+            report.add(found(Fault::CopyDamaged, Critical, evidence).next(next));
         } else if !status.is_current() {
             // The lag stays out of the evidence, which changes only when the facts do.
             let (severity, state) = match (&standby.to, status.report.lag_ms) {
@@ -46,7 +55,13 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
                 severity,
                 format!("the standby of volume {name} of {app} {state}{because}"),
             );
-            let found = found.next(format!("`slipway volume --app {app}` shows its lag")).hold(LONG_HOLD_MS);
+            let mut next = format!("`slipway volume --app {app}` shows its lag");
+            if status.has_source && status.has_target && status.report.lag_ms.is_some() {
+                next = format!(
+                    "{next}; `slipway volume standby {name} --max-loss TIME --app {app}` lets it pause the jobs for up to 2 s, and lag by that time"
+                );
+            }
+            let found = found.next(next).hold(LONG_HOLD_MS);
             report.add(found.effect_if(seen.has_absent_host()));
         }
     }

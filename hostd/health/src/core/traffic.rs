@@ -26,12 +26,13 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
             let is_datastore = condition.id.starts_with("datastore/") && condition.subject.apps().any(|app| app == id);
             !is_effect && condition.severity == Critical && (is_datastore || causes.contains(&condition.id))
         };
-        let is_explained = report.found.iter().any(is_cause);
+        let cause = report.found.iter().find(|found| is_cause(found));
         let severity = if percent >= ERROR_PERCENT_CRITICAL { Critical } else { Warning };
         let evidence = format!("{name} answered {errors} of {requests} requests in the last minute with a 5xx status");
         let subject = objects.subject("app", name.to_string(), Some(id));
         let found = Found::new(format!("errors/{id}"), Fault::ErrorRateHigh, subject, severity, &evidence);
         let next = format!("`slipway log --app {name} --requests` shows the requests and the app's output");
-        report.add(found.next(next).effect_if(is_explained));
+        let found = found.next(next).effect_if(cause.is_some()).beside(cause);
+        report.add(found);
     }
 }

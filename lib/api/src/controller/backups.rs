@@ -185,6 +185,15 @@ pub enum BackupObject {
         /// The task's command and schedule.
         task: NewTask,
     },
+    /// The settings of a volume's standby. Its hosts are chosen anew.
+    Standby {
+        /// The app's id.
+        app: AppId,
+        /// The volume's name within the app.
+        volume: String,
+        /// The seconds of writes that an automatic promotion may lose, if one is allowed.
+        max_loss_s: Option<u32>,
+    },
 }
 
 /// A formation in a backup.

@@ -31,7 +31,16 @@ fn condition(code: Fault, severity: Severity) -> Condition {
         is_muted: false,
     };
     let next = "`slipway status`".to_owned();
-    Condition { id: "id".to_owned(), code, subject, severity, since_ms: 7, evidence: "seen".to_owned(), next }
+    Condition {
+        id: "id".to_owned(),
+        code,
+        subject,
+        severity,
+        since_ms: 7,
+        evidence: "seen".to_owned(),
+        next,
+        cause: None,
+    }
 }
 
 fn well() -> Seen {

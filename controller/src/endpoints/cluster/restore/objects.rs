@@ -88,6 +88,9 @@ pub(crate) fn restore(controller: &Controller, call: &Call, object: &BackupObjec
         BackupObject::Token(record) => target.token(record),
         BackupObject::Formation(formation) => target.formation(formation),
         BackupObject::Task { app, name, task } => target.task(app, name, task),
+        BackupObject::Standby { app, volume, max_loss_s } => {
+            endpoints::volumes::standbys::restore(controller, call, &target.owner(app)?, volume, *max_loss_s)
+        }
     }
 }
 

@@ -157,3 +157,42 @@ fn timeout_neither_makes_a_host_down_nor_its_network_fine() {
 fn port_that_a_router_lacks_alerts() {
     assert_eq!(alerting(|seen| objects(seen).missing_ports = [(id("one"), 3005)].into()), [Fault::PortInUse]);
 }
+
+fn block(seen: &mut Observation, process: &str) {
+    let reason = Fault::VolumeElsewhere.stamp("volume data is on two, which is unreachable");
+    seen.cluster
+        .trouble
+        .insert(process.to_owned(), ProcessCondition { blocked: 1, reason, ..ProcessCondition::default() });
+}
+
+#[test]
+fn lost_host_is_one_finding_and_a_standby_is_the_first_advice() {
+    let mut seen = healthy();
+    seen.cluster.hosts[1].status = None;
+    lose_async_replica(&mut seen);
+    warn(&mut seen, 0, Fault::HostsCutOff);
+    block(&mut seen, "postgres-1/m2");
+    block(&mut seen, "shop/web");
+    traffic(&mut seen, 100, 100);
+    let standby = serde_json::json!({"id": "s", "app": SHOP, "volumes": [format!("{SHOP}-data")], "from": "two", "to": "one", "epoch": 1});
+    objects(&mut seen).standbys = vec![serde_json::from_value(standby).unwrap()];
+    let all = check(&seen).merge(Vec::new());
+    let (causes, effects): (Vec<_>, Vec<_>) = all.iter().partition(|condition| condition.cause.is_none());
+    assert_eq!(Vec::from_iter(causes.iter().map(|condition| &condition.id)), ["host/two/absent"]);
+    assert!(effects.iter().all(|condition| condition.cause.as_ref() == Some(&causes[0].id)));
+    let blocked = Vec::from_iter(effects.iter().filter(|condition| condition.id.starts_with("blocked/")));
+    assert!(matches!(blocked[..], [web] if web.next.contains("slipway volume promote")), "{blocked:#?}");
+}
+
+#[test]
+fn standby_with_a_backlog_is_a_condition_and_a_starting_member_says_what_it_waits_for() {
+    fn report(seen: &mut Observation, slot: u8) -> &mut types::datastore::Report {
+        &mut objects(seen).datastores[0].members.get_mut(&slot).unwrap().report
+    }
+    assert_eq!(alerting(|seen| report(seen, 2).backlog_s = Some(4)), []);
+    assert_eq!(alerting(|seen| report(seen, 2).backlog_s = Some(40)), [Fault::DatastoreBehind]);
+    let mut seen = healthy();
+    report(&mut seen, 1).status = Status::Starting;
+    report(&mut seen, 1).waits_for = Some("the recovery of its data".to_owned());
+    assert!(check(&seen).found[0].condition.evidence.contains("m1 on one waits for the recovery of its data"));
+}
