@@ -109,7 +109,12 @@ impl Hosts {
 
     /// Add a host with default options, and wait until it takes jobs.
     pub fn add(&mut self) {
-        let host = self.join(Options::default());
+        self.add_with(Options::default());
+    }
+
+    /// The same with these options.
+    pub fn add_with(&mut self, options: Options) {
+        let host = self.join(options);
         let _ = host.slipway(&["host", "start", "--wait"]).ok();
         self.hosts.push(host);
     }
@@ -147,6 +152,12 @@ impl Hosts {
     #[must_use]
     pub fn place(&self, name: &str) -> usize {
         self.hosts.iter().position(|host| host.net.name == name).unwrap_or(0)
+    }
+
+    /// The name of the host at a place.
+    #[must_use]
+    pub fn name(&self, place: usize) -> String {
+        if place == 0 { "host1".to_owned() } else { self.hosts[place].net.name.clone() }
     }
 
     /// Wait until every host takes jobs and all system apps are up.

@@ -99,6 +99,10 @@ cargo xtask testbed VERB
                               the latency of an app on a volume of MB megabytes (1000) with and without a standby; then N power cuts (100)
   entry-faults [N] [--bind] [--previews N] [--seed S]
                               previews (100) under one wildcard from Pebble; then N power cuts (50) under a visitor behind Unbound or BIND
+  cut-offs [N] [--bind] [--seed S]
+                              N times (20), a host loses the other hosts and keeps its visitors
+  datastore-life [--only STEP,..] [--engines ENGINE,..]
+                              the life of a datastore of each engine, from one host on, with the loss of its primary's host after each step
   replace-hosts               each of 3 hosts is destroyed and replaced under visitors of an app with Postgres, Redis, MariaDB and uploads
   moves [MB] [N]              a volume of MB megabytes (2048) moves N times (6) under writes: downtime and lost writes; then all
                               3 hosts are replaced one by one
@@ -228,9 +232,10 @@ fn run() -> Result<()> {
         Some("overlay") => print!("{}", overlay::run(number(1, 7))),
         Some("encryption") => testbed::scenario::encryption::run(&args[1..]),
         Some("pg-faults") => return pg_faults(&args),
-        Some(verb @ ("engine-faults" | "standby-faults" | "entry-faults" | "replace-hosts")) => {
+        Some(verb @ ("engine-faults" | "standby-faults" | "entry-faults" | "cut-offs" | "replace-hosts")) => {
             return failover(verb, &args);
         }
+        Some("datastore-life") => return datastore_life(&args),
         Some("first-url") => print!("{}", testbed::server::first_url::run()),
         Some("machine") => print!("{}", machine::run()),
         Some("shell") => look_around(),
@@ -321,7 +326,11 @@ fn failover(verb: &str, args: &[String]) -> Result<()> {
     use testbed::scenario::failover::{self, engines, entry, volumes};
     let has = |flag: &str| args.iter().any(|arg| arg == flag);
     let mut numbers = args[1..].iter().map_while(|text| text.parse::<usize>().ok());
-    let count = numbers.next().unwrap_or(if verb == "entry-faults" { 50 } else { 100 });
+    let count = numbers.next().unwrap_or(match verb {
+        "entry-faults" => 50,
+        "cut-offs" => 20,
+        _ => 100,
+    });
     let disk_bytes = if verb == "standby-faults" { 7 << 30 } else { 3 << 30 };
     let mut hosts = Hosts::start_with(&vec![failover::equipment(disk_bytes, has("--xfs")); 3]);
     match verb {
@@ -336,6 +345,12 @@ fn failover(verb: &str, args: &[String]) -> Result<()> {
             volumes::deploy(&hosts.hosts[0], numbers.next().unwrap_or(1_000).try_into()?);
             print!("{}", volumes::latency(&hosts.hosts[0], 2, std::time::Duration::from_secs(30)));
             print!("{}", volumes::run(&mut hosts, count, &faults, seed(args)?));
+        }
+        "cut-offs" => {
+            entry::deploy_site(&hosts.hosts[0]);
+            let mut internet = Internet::start(&hosts, if has("--bind") { Resolver::Bind } else { Resolver::Unbound });
+            internet.delegate(&hosts.hosts[0]);
+            print!("{}", entry::cut_offs(&mut hosts, &internet, count, seed(args)?));
         }
         "entry-faults" => {
             let previews =
@@ -651,4 +666,20 @@ fn look_around() {
     command.env("PATH", std::env::join_paths(dirs).unwrap_or_else(|_| path.clone()));
     // Whatever the shell says, the cluster ends with it.
     let _ = command.status();
+}
+
+fn datastore_life(args: &[String]) -> Result<()> {
+    use testbed::scenario::failover::{self, conformance};
+    use types::datastore::Kind;
+
+    let engines = Kind::ALL.map(Kind::as_str);
+    let engines = names_flag(args, "--engines", &engines)?.unwrap_or_else(|| engines.into());
+    let steps = names_flag(args, "--only", &conformance::STEPS)?.unwrap_or_else(|| conformance::STEPS.into());
+    let kinds = Vec::from_iter(engines.into_iter().filter_map(Kind::parse));
+    let mut life = conformance::Life::begin(&kinds, failover::equipment(6 << 30, false));
+    life.grow();
+    life.lose_primaries("grow");
+    steps.iter().for_each(|step| life.step(step));
+    print!("{}", life.summary());
+    Ok(())
 }

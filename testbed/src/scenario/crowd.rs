@@ -306,6 +306,7 @@ pub(super) fn pretend(store: &StoreClient, count: usize, shutdown: &Shutdown) {
                     has_previews: true,
                     has_failover: true,
                     has_users: true,
+                    has_comparisons: true,
                 },
                 None,
             )

@@ -2,13 +2,15 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use testbed::cluster::{HTTP_PORT, Options};
-use testbed::http::Connection;
+use testbed::cluster::Options;
+use testbed::scenario::failover::conformance::{Life, STEPS};
+use testbed::scenario::failover::entry::readiness;
 use testbed::scenario::failover::internet::{DOMAIN, Internet, Resolver};
 use testbed::scenario::failover::{self, engines, entry, volumes};
 use testbed::scenario::pg::PATIENCE;
 use testbed::{Cluster, Hosts};
 use testkit::wait_until;
+use types::datastore::Kind;
 
 fn run(host: &Cluster, line: &str) -> testbed::shell::Output {
     host.slipway(&Vec::from_iter(line.split(' ')))
@@ -17,14 +19,6 @@ fn run(host: &Cluster, line: &str) -> testbed::shell::Output {
 fn await_output(host: &Cluster, line: &str, texts: &[&str]) {
     let has_all = || Some(run(host, line).to_string()).filter(|output| texts.iter().all(|text| output.contains(text)));
     assert!(testkit::wait_for(PATIENCE, has_all).is_some(), "{texts:?} in {}", run(host, line));
-}
-
-fn readiness(host: &Cluster) -> u16 {
-    Connection::open(&host.net, HTTP_PORT, PATIENCE)
-        .unwrap()
-        .get("any.test", "/.well-known/slipway-ready")
-        .unwrap()
-        .status
 }
 
 fn install_hook(host: &Cluster, body: &str) {
@@ -192,4 +186,83 @@ fn cluster_serves_every_page_after_a_host_is_destroyed_and_replaced() {
     let mut internet = Internet::start(&hosts, Resolver::Bind);
     internet.delegate(&hosts.hosts[0]);
     entry::replace_hosts(&mut hosts, &internet, &[0]);
+}
+
+#[test]
+fn cluster_datastore_grows_from_one_host_and_outlives_its_primary() {
+    let layers = Some(&["run", "git", "static", "redis"][..]);
+    let mut life = Life::begin(&[Kind::Redis], Options { layers, ..Options::default() });
+    life.grow();
+    life.lose_primaries("grow");
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_every_engine_gets_through_the_life_of_a_datastore() {
+    let mut life = Life::begin(&Kind::ALL, failover::equipment(6 << 30, false));
+    life.grow();
+    life.lose_primaries("grow");
+    STEPS.iter().for_each(|step| life.step(step));
+    testbed::say(&life.summary());
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_host_that_is_cut_off_withdraws_unless_all_are() {
+    let mut hosts =
+        Hosts::start_with(&vec![Options { layers: Some(&["run", "git", "static"]), ..Options::default() }; 3]);
+    entry::deploy_site(&hosts.hosts[0]);
+    let mut internet = Internet::start(&hosts, Resolver::Unbound);
+    internet.delegate(&hosts.hosts[0]);
+    entry::cut_offs(&mut hosts, &internet, 1, 1);
+
+    // The second host withdraws, and serves again once the others have lost each other too.
+    hosts.cut(1, None);
+    wait_until("the withdrawal", PATIENCE, || (readiness(&hosts.hosts[1]) == 503).then_some(()));
+    hosts.cut(0, None);
+    wait_until("its return", PATIENCE, || (readiness(&hosts.hosts[1]) == 200).then_some(()));
+    assert_eq!([0, 2].map(|place| readiness(&hosts.hosts[place])), [200; 2]);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_damaged_copies_of_a_volume_and_a_slug_never_win() {
+    let hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
+    let host = &hosts.hosts[0];
+    let site = testbed::App::from_files(host, "site", &[("index.html", "site")]);
+    site.deploy(&[]);
+    let content = "good ".repeat(100_000);
+    std::fs::create_dir(host.path("files")).unwrap();
+    std::fs::write(host.path("files/ledger"), &content).unwrap();
+    let _ = run(host, &format!("--app site volume create data --files {}", host.path("files").display())).ok();
+    let _ = run(host, "--app site volume standby data --max-loss 1m").ok();
+    let storage = || host.controller().call(&api::controller::STORAGE, &["site"], &()).unwrap();
+    let standby = storage().standbys.remove(0).standby;
+    let target = &hosts.hosts[hosts.place(standby.to.as_ref().unwrap().as_str())];
+    let damage = |host: &Cluster, files: &str| {
+        let script = format!(
+            "for file in {files}; do time=$(stat -c %y $file); printf 1234 | dd of=$file bs=1 seek=40 conv=notrunc; touch -d \"$time\" $file; done"
+        );
+        let _ = host.inside("bash", &["-ec", &format!("cd {}/volumes; {script}", host.data().display())]).ok();
+    };
+    damage(target, ".standby/copies/*/copy/*/ledger");
+    let _ = run(host, "--app site volume promote data").ok();
+    let moved = format!("{}/volumes/{}/ledger", target.data().display(), standby.volumes[0]);
+    assert!(target.inside("cat", &[&moved]).ok() == content, "the damaged copy has won");
+
+    // A backup reads every slug, from the store beside the controller.
+    let release = host.controller().call(&api::controller::APP_RELEASE, &["site"], &()).unwrap();
+    let artifact =
+        host.controller().call(&api::controller::ARTIFACT, &[release.artifacts.last().unwrap().as_str()], &()).unwrap();
+    let slug = format!("system-blobs-*/sha256/*/{}", artifact.layers.last().unwrap());
+    hosts.hosts[..2].iter().for_each(|host| damage(host, &slug));
+    let _ = run(host, &format!("backup -f {}", host.path("all.tar").display())).ok();
+    let is_intact = |host: &Cluster| {
+        let client = api::blobs::BlobClient::service(&host.path("run")).here();
+        client.copy(artifact.layers.last().unwrap(), &mut std::io::sink()).is_ok()
+    };
+    wait_until("the repairs", PATIENCE, || hosts.hosts.iter().all(is_intact).then_some(()));
+    hosts.hosts.iter().for_each(|host| damage(host, &slug));
+    assert!(run(host, &format!("backup -f {}", host.path("none.tar").display())).failed().contains("copy_damaged"));
+    await_output(host, "status", &["no host that answers has an intact copy of the build or image", "of site"]);
 }

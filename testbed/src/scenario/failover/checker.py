@@ -1,23 +1,30 @@
 """Writes to every member of a datastore at once, and compares the acknowledgements with the data.
 
-usage: checker.py write|audit HISTORY ENGINE USER PASSWORD ADDRESS...
+usage: checker.py write|audit|names HISTORY ENGINE USER PASSWORD ADDRESS...
+
+An address with a port is that of a route, through which a reply may never come. A silent writer is then replaced.
 """
 
 import contextlib
 import json
 import os
+import select
 import sys
 import threading
 import time
 import uuid
 from typing import NamedTuple
 
+import psycopg2  # type: ignore[import-untyped,unused-ignore]
 import pymysql  # type: ignore[import-untyped,unused-ignore]
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 NO_RETRY = Retry(NoBackoff(), 0)
+PORTS = {"postgres": 5432, "redis": 6379, "mysql": 3306}
+ROUTE_SILENCE_S = 1
+ROUTE_WRITERS_MAX = 400
 
 VERB, HISTORY, ENGINE, USER, PASSWORD, *ADDRESSES = sys.argv[1:]
 
@@ -33,11 +40,18 @@ class Store:
     """One connection, without a timeout for replies and without retries."""
 
     def __init__(self, address: str) -> None:
+        host, _, given = address.partition(":")
+        port = int(given or PORTS[ENGINE])
         if ENGINE == "redis":
-            self.redis = redis.Redis(address, username=USER, password=PASSWORD, socket_connect_timeout=1, retry=NO_RETRY)
+            self.redis = redis.Redis(host, port, username=USER, password=PASSWORD, socket_connect_timeout=1, retry=NO_RETRY)
+            return
+        login = {"host": host, "port": port, "user": USER, "password": PASSWORD, "database": "app"}
+        if ENGINE == "mysql":
+            self.cursor = pymysql.connect(autocommit=True, connect_timeout=1, **login).cursor()
         else:
-            login = {"user": USER, "password": PASSWORD, "database": "app"}
-            self.cursor = pymysql.connect(host=address, autocommit=True, connect_timeout=1, **login).cursor()
+            connection = psycopg2.connect(connect_timeout=2, **login)
+            connection.autocommit = True
+            self.cursor = connection.cursor()
 
     def add(self, name: str) -> None:
         if ENGINE == "redis":
@@ -52,17 +66,38 @@ class Store:
         return {row[0] for row in self.cursor.fetchall()}
 
 
-def write(address: str) -> None:
+class Writer(threading.Thread):
+    """Writes until it is replaced. A reply that arrives after that still counts."""
+
+    def __init__(self, address: str, history: int, rest_s: float) -> None:
+        super().__init__(daemon=True)
+        self.address, self.history, self.rest_s = address, history, rest_s
+        self.active_at = time.time()
+        self.is_replaced = False
+        self.start()
+
+    def run(self) -> None:
+        while not self.is_replaced:
+            self.active_at = time.time()
+            with contextlib.suppress(OSError, psycopg2.Error, pymysql.Error, redis.RedisError):
+                store = Store(self.address)
+                while not self.is_replaced:
+                    name, self.active_at = uuid.uuid4().hex, time.time()
+                    store.add(name)
+                    os.write(self.history, f"{self.address} {self.active_at} {time.time()} {name}\n".encode())
+                    time.sleep(self.rest_s)
+            time.sleep(0.25)
+
+
+def write() -> None:
     history = os.open(HISTORY, os.O_WRONLY | os.O_APPEND)
-    while True:
-        with contextlib.suppress(OSError, pymysql.Error, redis.RedisError):
-            store = Store(address)
-            while True:
-                name, sent = uuid.uuid4().hex, time.time()
-                store.add(name)
-                os.write(history, f"{address} {sent} {time.time()} {name}\n".encode())
-                time.sleep(0.02)
-        time.sleep(0.25)
+    writers = [Writer(address, history, 0.1 if ":" in address else 0.02) for address in ADDRESSES]
+    while not select.select([sys.stdin], [], [], 0.25)[0]:
+        for at, writer in enumerate(writers):
+            is_silent = ":" in writer.address and time.time() > writer.active_at + ROUTE_SILENCE_S
+            if is_silent and threading.active_count() < ROUTE_WRITERS_MAX:
+                writer.is_replaced = True
+                writers[at] = Writer(writer.address, history, writer.rest_s)
 
 
 def audit() -> None:
@@ -92,8 +127,8 @@ def audit() -> None:
 
 if VERB == "audit":
     audit()
+elif VERB == "names":
+    print(*Store(ADDRESSES[0]).names())
 else:
-    for member in ADDRESSES:
-        threading.Thread(target=write, args=[member], daemon=True).start()
-    sys.stdin.read()
+    write()
     os._exit(0)

@@ -158,3 +158,51 @@ pub fn replace_hosts(hosts: &mut Hosts, internet: &Internet, places: &[usize]) -
     }
     summary.concat()
 }
+
+/// The status of a host's readiness path.
+#[must_use]
+pub fn readiness(host: &Cluster) -> u16 {
+    let mut connection = crate::http::Connection::open(&host.net, crate::cluster::HTTP_PORT, PATIENCE).unwrap();
+    connection.get("any.test", "/.well-known/slipway-ready").unwrap().status
+}
+
+/// Cut a random host off from the others, but not from visitors, so many times. Returns a summary.
+///
+/// # Panics
+/// If the host does not withdraw, or does not come back.
+pub fn cut_offs(hosts: &mut Hosts, internet: &Internet, count: usize, seed: u64) -> String {
+    let browser = internet.visit("site", &["/"]);
+    let mut rng = Rng::new(seed);
+    let (mut withdrawals, mut outages) = (Vec::new(), Vec::new());
+    for number in 1..=count {
+        let place = rng.index(3);
+        let (cut_ms, began) = (os::clock::wall().unix_millis(), os::clock::now());
+        hosts.cut(place, None);
+        let host = &hosts.hosts[place];
+        let own = host.net.address();
+        let has_withdrawn = || {
+            let answers = internet.dig(own, &format!("site.{DOMAIN} A"));
+            (answers.len() == 2 && !answers.contains(&own.to_string()) && readiness(host) == 503).then_some(())
+        };
+        testkit::wait_until("the withdrawal", PATIENCE, has_withdrawn);
+        withdrawals.push(os::clock::now().since(began));
+        browser.await_success(os::clock::wall().unix_millis());
+        let visits = browser.since(cut_ms);
+        let (outage, error) = last_failure(&visits, |visit| visit.began);
+        say(&format!(
+            "{number} host {}: withdrawn after {:.1?}; the last failed visit began after {outage:.1?}: {error}",
+            place + 1,
+            withdrawals[number - 1]
+        ));
+        outages.push(outage);
+        hosts.heal();
+        await_live(&hosts.hosts[place], 3);
+        testkit::wait_until("its return", PATIENCE, || (readiness(&hosts.hosts[place]) == 200).then_some(()));
+        let _ = hosts.hosts[place].slipway(&["--app", "site", "scale", "web=3"]).ok();
+    }
+    format!(
+        "{count} hosts cut off: withdrawn after: {}\nthe last failed visit began after: {}\n",
+        spread(&withdrawals),
+        spread(&outages)
+    )
+}
