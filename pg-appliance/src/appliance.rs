@@ -138,11 +138,13 @@ pub enum Scrubbed {
 }
 
 impl Scrubbed {
-    /// The result of a program that exits with one status for all errors, and has `word` in its output after a wrong checksum.
-    pub(crate) fn of_program(outcome: Result<()>, word: &str) -> Result<Scrubbed> {
+    /// The result of a program that exits with one status for all errors, and has one of `words` in its output after damage.
+    pub(crate) fn of_program(outcome: Result<()>, words: &[&str]) -> Result<Scrubbed> {
+        let names_damage =
+            |said: &str| words.iter().chain(&["input/output error"]).any(|word| said.to_lowercase().contains(word));
         match outcome {
             Ok(()) => Ok(Scrubbed::Intact),
-            Err(Error::Refused { said, .. }) if said.contains(word) => Ok(Scrubbed::Damaged(said)),
+            Err(Error::Refused { said, .. }) if names_damage(&said) => Ok(Scrubbed::Damaged(said)),
             Err(error) => Err(error),
         }
     }

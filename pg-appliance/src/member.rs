@@ -39,13 +39,23 @@ struct Latest {
     pool_revision: u64,
     /// Whether a scrub has found damage since the last copy.
     is_damaged: bool,
+    /// See [`Report::checked_revision`].
+    checked_revision: u64,
+    /// See [`Report::check_error`].
+    check_error: Option<String>,
 }
 
 impl Latest {
     /// The state machine's report, with the progress of the other threads.
     fn full_report(&self) -> Option<Report> {
         let applied_revision = Some(self.database_revision.min(self.pool_revision));
-        Some(Report { applied_revision, ..self.report.clone()? })
+        Some(Report {
+            applied_revision,
+            checked_revision: Some(self.checked_revision),
+            damaged: self.is_damaged,
+            check_error: self.check_error.clone(),
+            ..self.report.clone()?
+        })
     }
 }
 
@@ -140,6 +150,8 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
         database_revision: 0,
         pool_revision: 0,
         is_damaged: false,
+        checked_revision: 0,
+        check_error: None,
     });
     let shared = Arc::new(SharedState {
         options: Arc::new(options),

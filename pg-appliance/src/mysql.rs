@@ -209,7 +209,7 @@ impl Appliance for Mysql {
         match &mut self.role {
             // Accounts are not replicated, because a primary creates them while its commits are held.
             Role::Standby(_) => self.credentials(view),
-            Role::Primary(primary) if !self.is_quiet => primary.tend(&self.site, &mut self.server),
+            Role::Primary(primary) if !self.is_quiet => primary.tend(&self.site, &mut self.server, view),
             _ => Ok(()),
         }
     }
@@ -280,7 +280,10 @@ impl Appliance for Mysql {
     }
 
     fn scrub(&mut self, pace: &mut dyn Write) -> Result<Scrubbed> {
-        Scrubbed::of_program(copies::read_all(&self.site, pace), "corrupted")
+        Scrubbed::of_program(
+            copies::read_all(&self.site, pace),
+            &["corrupt", "checksum mismatch", "failed to validate"],
+        )
     }
 
     fn restore(&mut self, archive: &Archive, backup: &Backup, _: Option<u64>, dir: &Path) -> Result<()> {

@@ -311,7 +311,10 @@ impl Appliance for Postgres {
     }
 
     fn scrub(&mut self, pace: &mut dyn Write) -> Result<Scrubbed> {
-        Scrubbed::of_program(copies::read_all(&self.site, &self.server, pace), "checksum error")
+        Scrubbed::of_program(
+            copies::read_all(&self.site, &self.server, pace),
+            &["checksum error", "checksum verification failed"],
+        )
     }
 
     fn ship(&mut self, archive: &Archive, epoch: u64, mark_ms: u64) -> Result<Shipped> {

@@ -37,6 +37,9 @@ pub const PAUSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a switchover to find a successor, whether an operator requested it or the job is stopping.
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
 
+/// Timeout for the successor that an operator has requested, while it copies the data or applies a backlog.
+pub const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(10);
+
 /// Delay before the first retry of a failed order, during which the sync can take over. It doubles [`DOUBLINGS_MAX`]
 /// times.
 pub const RETRY_FIRST: Duration = Duration::from_millis(500);

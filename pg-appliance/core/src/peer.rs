@@ -30,6 +30,7 @@ enum Wait {
     OwnPool,
     Pools,
     Request(u64),
+    Work(u64),
     Async(MemberId),
     Reattach,
     Silent,

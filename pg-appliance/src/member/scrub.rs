@@ -1,11 +1,12 @@
-//! On a standby: reads all data daily, so that a damaged copy is replaced before it takes over. The primary's is read by its backups.
+//! On a standby: reads all data daily and before a planned switchover, so that a damaged copy is replaced before it takes over.
+//! The primary's data is read by its backups.
 
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
 use stdx::Instant;
-use types::datastore::Status;
+use types::datastore::{Status, View};
 
 use super::{FailureLog, Latest, SharedState};
 use crate::appliance::{Appliance, Scrubbed};
@@ -16,17 +17,29 @@ use crate::site::Site;
 /// Interval between looks at whether a scrub is due and possible.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The failures of the reading program after which a switchover goes on without it.
+const ATTEMPTS: u32 = 3;
+
 fn is_steady_standby(latest: &Latest) -> bool {
     let is_following =
         latest.report.as_ref().is_some_and(|report| report.status == Status::Following && report.backlog_s.is_none());
-    is_following && latest.view.as_ref().is_some_and(|view| view.serving().is_some())
+    is_following && !latest.is_damaged && latest.view.as_ref().is_some_and(|view| view.serving().is_some())
 }
 
-/// Discards bytes at a bounded rate. It fails once the member has a new order, which the reading program must not delay.
+/// Whether a switchover to this member waits for a scrub.
+fn is_awaited(shared: &SharedState, latest: &Latest) -> bool {
+    let waits = |view: &View| view.awaited_check() == Some(shared.me) && latest.checked_revision < view.wanted_revision;
+    latest.view.as_deref().is_some_and(waits)
+}
+
+/// Discards bytes, at a bounded rate unless a switchover waits. It fails once the member has a new order, which the reading
+/// program must not delay, and when a switchover needs a new scrub.
 struct Paced<'a> {
     shared: &'a SharedState,
     site: &'a Site,
     order: u64,
+    is_awaited: bool,
+    is_interrupted: bool,
     began: Instant,
     bytes: u64,
 }
@@ -35,9 +48,14 @@ impl Write for Paced<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.bytes += bytes.len() as u64;
         let due = self.began.after(Duration::from_millis(self.bytes / (SCRUB_BYTES_PER_S / 1_000)));
-        let latest = self.shared.take(self.site, due.since(os::clock::now()), |latest| latest.order.0 != self.order);
-        if latest.order.0 != self.order {
-            return Err(io::Error::other("the member has changed its role"));
+        let rest = if self.is_awaited { Duration::ZERO } else { due.since(os::clock::now()) };
+        let ends =
+            |latest: &Latest| latest.order.0 != self.order || (!self.is_awaited && is_awaited(self.shared, latest));
+        // MariaDB's reader holds locks that the replication can be waiting for.
+        let is_behind = |latest: &Latest| latest.report.as_ref().is_some_and(|report| report.backlog_s.is_some());
+        if ends(&self.shared.take(self.site, rest, |latest| ends(latest) || is_behind(latest))) {
+            self.is_interrupted = true;
+            return Err(io::Error::other("the scrub was interrupted"));
         }
         Ok(bytes.len())
     }
@@ -50,17 +68,33 @@ impl Write for Paced<'_> {
 pub(super) fn run<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Result<()> {
     let mut due = os::clock::now().after(SCRUB_FIRST);
     let mut failures = FailureLog::default();
+    let mut failed_in_a_row = 0;
     loop {
-        let latest = shared.take(site, due.since(os::clock::now()).max(CHECK_INTERVAL), |_| false);
-        if !is_steady_standby(&latest) {
+        let is_urgent = |latest: &Latest| is_steady_standby(latest) && is_awaited(shared, latest);
+        let latest = shared.take(site, due.since(os::clock::now()).max(CHECK_INTERVAL), is_urgent);
+        let Some(view) = latest.view.as_ref().filter(|_| is_steady_standby(&latest)) else { continue };
+        let mut sink = Paced {
+            shared,
+            site,
+            order: latest.order.0,
+            is_awaited: is_urgent(&latest),
+            is_interrupted: false,
+            began: os::clock::now(),
+            bytes: 0,
+        };
+        let scrubbed = A::new(site.clone()).scrub(&mut sink);
+        if sink.is_interrupted {
             continue;
         }
-        let mut sink = Paced { shared, site, order: latest.order.0, began: os::clock::now(), bytes: 0 };
-        let scrubbed = failures.note("the scrub", A::new(site.clone()).scrub(&mut sink));
-        due = os::clock::now().after(if scrubbed.is_some() { SCRUB_EVERY } else { SCRUB_AGAIN });
-        if let Some(Scrubbed::Damaged(why)) = scrubbed {
-            log::warn!(error:% = why; "this standby's data is damaged, and is copied again");
+        let error = scrubbed.as_ref().err().map(|error| os::text::chain(error));
+        failed_in_a_row = if error.is_some() { failed_in_a_row + 1 } else { 0 };
+        due = os::clock::now().after(if error.is_some() { SCRUB_AGAIN } else { SCRUB_EVERY });
+        if let Some(Scrubbed::Damaged(why)) = failures.note("the scrub", scrubbed) {
+            log::warn!(error:% = why; "this standby's data is damaged, and needs a new copy");
             shared.post(|latest| latest.is_damaged = true);
+        } else if !sink.is_awaited || !(1..ATTEMPTS).contains(&failed_in_a_row) {
+            // A program that cannot run says nothing about the data, and must not hold up a drain for ever.
+            shared.post(|latest| (latest.checked_revision, latest.check_error) = (view.wanted_revision, error));
         }
     }
 }

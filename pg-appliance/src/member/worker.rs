@@ -75,7 +75,7 @@ pub(super) fn run<A: Appliance>(shared: &SharedState, site: &Site, volume: Volum
                 Err(error) => outcome = worker.fail(&error)?,
             }
         }
-        health.needs_copy |= is_damaged;
+        health.needs_copy |= is_damaged && view.can_copy_again(shared.me.seat);
         let epoch = worker.volume.epoch;
         let position = health.position.zip(epoch).map(|(position, epoch)| Position { epoch, ..position });
         shared.tell(Event::Database(order, outcome.clone(), Health { epoch, position, full, ..health }));

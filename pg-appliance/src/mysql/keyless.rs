@@ -8,11 +8,15 @@ use std::collections::BTreeSet;
 use std::thread::JoinHandle;
 
 use super::Server;
+use super::gtid::Gtid;
 use super::session::{Session, identifier, literal};
 use crate::error::{Error, Result, Tried as _};
 use crate::site::{self, Site};
 
 const INDEX: &str = "slipway_replay";
+
+/// A scrub can hold a lock for longer than a session waits by default, and a timeout would count as a refusal.
+const LOCK_WAIT: &str = "wait 3600";
 
 /// A file in the data directory that exists while a table may have the index. Searching all tables for it is slow.
 const MARKER: &str = "replay-indexes";
@@ -31,6 +35,8 @@ pub(super) struct Indexing {
     /// It returns the tables that the server has refused to index.
     thread: Option<JoinHandle<Result<Vec<String>>>>,
     refused: BTreeSet<String>,
+    /// The position after which the applier was seen to search a table that cannot be indexed now.
+    pub(super) searches_after: Option<Gtid>,
 }
 
 /// The state of [`Indexing`].
@@ -75,21 +81,21 @@ fn parts(columns: &[Vec<String>]) -> Vec<String> {
 }
 
 /// The tables that the applier uses and that need the index, each with its statement. There are none while it uses a table whose
-/// changes cannot be rolled back.
-fn statements(server: &mut Server) -> Result<Vec<(String, String)>> {
+/// changes cannot be rolled back. Also returns whether one that needs the index cannot get it.
+fn statements(server: &mut Server) -> Result<(Vec<(String, String)>, bool)> {
     let mut found = Vec::new();
+    let (mut can_roll_back, mut has_keyless) = (true, false);
     for table in server.query("show open tables where in_use > 0")?.rows {
         let [schema, name, ..] = table.as_slice() else { continue };
         let is_it = format!("table_schema = {} and table_name = {}", literal(schema), literal(name));
         let engine = server.query(&format!("select engine from information_schema.tables where {is_it}"))?;
-        if engine.first() != "InnoDB" {
-            return Ok(Vec::new());
-        }
+        can_roll_back &= engine.first() == "InnoDB";
         let keys = server.query(&format!(
             "select index_name from information_schema.statistics where {is_it} group by index_name \
              having index_name = '{INDEX}' or (max(non_unique) = 0 and max(nullable) = '')"
         ))?;
         let full_name = format!("{}.{}", identifier(schema), identifier(name));
+        has_keyless |= keys.rows.is_empty();
         if !keys.rows.is_empty() || server.indexing.refused.contains(&full_name) {
             continue;
         }
@@ -97,10 +103,13 @@ fn statements(server: &mut Server) -> Result<Vec<(String, String)>> {
             "select column_name, data_type, character_maximum_length from information_schema.columns \
              where {is_it} and is_generated = 'NEVER' order by ordinal_position"
         ))?;
-        let statement = format!("alter table {full_name} add index {INDEX} ({})", parts(&columns.rows).join(", "));
+        let statement =
+            format!("alter table {full_name} {LOCK_WAIT} add index {INDEX} ({})", parts(&columns.rows).join(", "));
         found.push((full_name, statement));
     }
-    Ok(found)
+    found.retain(|_| can_roll_back);
+    let is_stuck = has_keyless && found.is_empty();
+    Ok((found, is_stuck))
 }
 
 /// Stop the applier and begin to index, if it is searching a table without a key. Returns whether it was.
@@ -111,8 +120,9 @@ pub(super) fn start(site: &Site, server: &mut Server) -> Result<bool> {
     if appliers.is_empty() {
         return Ok(false);
     }
-    let statements = statements(server)?;
+    let (statements, is_stuck) = statements(server)?;
     if statements.is_empty() {
+        server.indexing.searches_after = Some(server.position()?).filter(|_| is_stuck);
         return Ok(false);
     }
     site::write(&site.database().join(MARKER), "")?;
@@ -155,7 +165,7 @@ pub(super) fn drop_all(site: &Site, server: &mut Server) -> Result<bool> {
     );
     for table in server.execute(&indexed)?.rows {
         let name = Vec::from_iter(table.iter().map(|part| identifier(part))).join(".");
-        match server.execute(&format!("alter table {name} drop index {INDEX}")) {
+        match server.execute(&format!("alter table {name} {LOCK_WAIT} drop index {INDEX}")) {
             Ok(_) => {}
             // A foreign key has come to depend on it.
             Err(Error::Refused { said, .. }) => log::warn!(table:% = name, error:% = said; "the index {INDEX} stays"),

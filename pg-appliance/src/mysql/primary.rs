@@ -114,8 +114,10 @@ impl Primary {
     }
 
     /// Prepare what a standby needs in order to take over.
-    pub(super) fn tend(&mut self, site: &Site, server: &mut Server) -> Result<()> {
-        if matches!(self.commits, Some(Commits::Confirmed(_))) {
+    pub(super) fn tend(&mut self, site: &Site, server: &mut Server, view: &View) -> Result<()> {
+        // Also before there is a sync, since the first copy would have none of a MEMORY table's rows.
+        let has_copies = view.wanted.seats.len() > 1;
+        if has_copies && matches!(self.commits, Some(Commits::Confirmed(_) | Commits::Alone)) {
             self.conversions.tend(site, server)?;
         }
         self.list_events(site, server)

@@ -167,6 +167,9 @@ impl Standby {
         let now = os::clock::now();
         health.backlog =
             self.backlog.observe(now, Lsn(status.received().sequence), Lsn(replayed.sequence), status.age());
+        if server.indexing.searches_after == Some(replayed) && health.backlog >= INDEX_AFTER {
+            health.backlog = Duration::MAX;
+        }
         // A start of either thread while both are stopped would discard the relay log.
         let receives = status.get("Slave_IO_Running") != "No";
         if indexed == Indexed::Running {

@@ -12,7 +12,8 @@ union all select 'warning', concat(
   from own where engine <> 'InnoDB' having count(*) > 0
 union all select 'notice', concat(
     'standbys are slow to apply the first large change of a table without a primary key, such as ',
-    min(concat(table_schema, '.', table_name)), ' (', count(*), ' in all)')
+    min(concat(table_schema, '.', table_name)), ' (', count(*), ' in all)',
+    if(max(engine <> 'InnoDB'), '; one that is not InnoDB is slow at each, which can delay a failover for minutes', ''))
   from own where @@log_bin and table_type = 'BASE TABLE' and (table_schema, table_name) not in (
     select table_schema, table_name from information_schema.statistics
     group by table_schema, table_name, index_name having max(non_unique) = 0 and max(nullable) = '')

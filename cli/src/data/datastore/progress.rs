@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use api::controller::{self as endpoints, DatastoreStatus};
 use rpc::Client;
 use types::Fault;
-use types::datastore::{Status, View};
+use types::datastore::{Report, Status, View};
 
 use crate::support::follow::Follower;
 use crate::support::term;
@@ -16,6 +16,10 @@ const STALL_MAX: Duration = Duration::from_secs(180);
 
 pub(super) fn word(value: impl std::fmt::Debug) -> String {
     format!("{value:?}").to_lowercase()
+}
+
+fn unchecked(report: &Report) -> Option<String> {
+    Some(format!("could not check its data for damage: {}", report.check_error.as_ref()?.lines().last()?))
 }
 
 /// Slot, host, role, status and problems of each member.
@@ -28,12 +32,15 @@ pub(super) fn members(view: &View) -> Vec<Vec<String>> {
         let role = report.map(|report| report.id).or_else(known).map_or("-", |id| state.role_of(id));
         let trouble = report.and_then(|report| report.trouble.as_deref()?.lines().last());
         let waits_for = report.and_then(|report| Some(format!("waits for {}", report.waits_for.as_ref()?)));
-        let backlog =
-            report.and_then(|report| Some(format!("needs about {} s to apply its backlog", report.backlog_s?)));
+        let backlog = report.and_then(|report| Some(format!("needs {}", report.backlog_text()?)));
+        let unchecked = report.and_then(unchecked);
         let notes = [
             seat.leaving.then_some("leaving"),
             report.filter(|report| report.full).map(|_| "disk nearly full"),
             trouble,
+            report.filter(|report| report.damaged).map(|_| "has found damage in its data"),
+            unchecked.as_deref(),
+            view.awaited_check().filter(|id| id.seat == *number).map(|_| "checks its data before it takes over"),
             waits_for.as_deref(),
             backlog.as_deref(),
         ];
@@ -72,10 +79,14 @@ pub(crate) fn follow(
         if is_over(&status).inspect_err(|_| term::passing_ends())? {
             term::passing_ends();
             term::note(&format!("       {}: {line} ({})", view.wanted.name, term::duration(took)));
+            if let Some(text) = view.primary().and_then(|primary| unchecked(&primary.report)) {
+                term::note(&format!("warning: before it took over, the primary {}", os::text::printable(&text, 400)));
+            }
             return Ok(status);
         }
-        term::passing(&format!("       {line}"), took);
-        if line != last.0 || view.members.values().any(|member| member.report.status == Status::Building) {
+        let check = view.awaited_check().map(|id| format!("; m{} checks its data", id.seat)).unwrap_or_default();
+        term::passing(&format!("       {line}{check}"), took);
+        if line != last.0 || view.is_working() {
             last = (line, now);
         } else if now.since(last.1) > STALL_MAX {
             let line =

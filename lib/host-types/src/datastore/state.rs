@@ -184,9 +184,20 @@ pub struct Report {
     /// For a primary, the start of the latest complete backup of its data, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_ms: Option<u64>,
-    /// For a standby that is behind, the estimated seconds that it needs to apply the log that it has received.
+    /// For a standby that is behind, the estimated seconds that it needs to apply the log that it has received. It is
+    /// 4294967295 if there is no estimate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backlog_s: Option<u32>,
+    /// The `wanted_revision` at which it last began to read all of its data, and found no damage. A member that was started by an
+    /// older version reports none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checked_revision: Option<u64>,
+    /// Whether it has found damage in its data, and has no new copy yet.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub damaged: bool,
+    /// The reason why its last search for damage could not run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check_error: Option<String>,
     /// The work that a change of its status waits for, completing the sentence "it waits for ...".
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
@@ -201,6 +212,23 @@ pub struct Report {
     /// version reports none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied_revision: Option<u64>,
+}
+
+impl Report {
+    /// Whether it was started by a version that checks its data and reports its backups. Only such a MySQL can change its plan.
+    #[must_use]
+    pub fn is_measured(&self) -> bool {
+        self.checked_revision.is_some()
+    }
+
+    /// The time of its backlog, completing the sentence "it needs ...".
+    #[must_use]
+    pub fn backlog_text(&self) -> Option<String> {
+        Some(match self.backlog_s? {
+            u32::MAX => "an unknown time to apply a change of a table without a key".into(),
+            seconds => alloc::format!("about {seconds} s to apply its backlog"),
+        })
+    }
 }
 
 /// A member that holds its lease.
@@ -265,6 +293,38 @@ impl View {
     pub fn is_applying(&self) -> bool {
         let applied = self.primary().and_then(|primary| primary.report.applied_revision);
         applied.is_some_and(|applied| applied < self.wanted_revision)
+    }
+
+    /// The sync, while a planned switchover to it waits until it has read its data for damage.
+    #[must_use]
+    pub fn awaited_check(&self) -> Option<MemberId> {
+        let state = self.state.as_ref()?;
+        let report = &self.member(state.sync?)?.report;
+        let is_planned = match self.open_request().map(|request| request.action) {
+            Some(super::Action::Switchover(seat)) => seat == report.id.seat,
+            _ => self.wanted.seats.get(&state.primary.seat).is_some_and(|seat| seat.leaving),
+        };
+        let can_read = report.status == Status::Following
+            && report.backlog_s.is_none()
+            && !report.damaged
+            && self.serving().is_some();
+        (is_planned && can_read && report.checked_revision? < self.wanted_revision).then_some(report.id)
+    }
+
+    /// Whether a member copies or reads all data, or applies a backlog, which takes a time that grows with them.
+    #[must_use]
+    pub fn is_working(&self) -> bool {
+        let works = |report: &Report| report.status == Status::Building || report.backlog_s.is_some();
+        self.awaited_check().is_some() || self.members.values().any(|one| works(&one.report))
+    }
+
+    /// Whether a standby can give up its damaged data: commits go on without it, and the primary's own were last read whole.
+    #[must_use]
+    pub fn can_copy_again(&self, seat: u8) -> bool {
+        self.serving().is_some_and(|primary| {
+            let is_third = |other: &u8| ![seat, primary.report.id.seat].contains(other) && self.is_ready(*other);
+            primary.report.backup_error.is_none() && self.members.keys().any(is_third)
+        })
     }
 
     /// Whether a member is the serving primary or is replicating from it.

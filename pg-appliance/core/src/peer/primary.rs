@@ -6,7 +6,7 @@ use host_types::datastore::{Action, Cause, ClusterState, Lsn, MemberId, Phase, R
 
 use super::{Decision, Peer, Wait};
 use crate::event::{Commits, Config};
-use crate::limits::{ASYNC_TIMEOUT, HANDOVER_TIMEOUT, NEAR_BYTES, PAUSE_TIMEOUT, REATTACH_TIMEOUT};
+use crate::limits::{ASYNC_TIMEOUT, CATCH_UP_TIMEOUT, HANDOVER_TIMEOUT, NEAR_BYTES, PAUSE_TIMEOUT, REATTACH_TIMEOUT};
 
 /// The commits that a record allows.
 fn commits(state: &ClusterState) -> Config {
@@ -30,9 +30,10 @@ fn successor(view: &View) -> Option<u8> {
 }
 
 /// A member's drawbacks as primary or sync, most serious first.
-fn flaws(view: &View, report: &Report) -> [bool; 4] {
+fn flaws(view: &View, report: &Report) -> [bool; 5] {
     let seat = report.id.seat;
-    [report.leaving, report.full, is_leaving(view, seat), successor(view).is_some_and(|wanted| wanted != seat)]
+    let is_unwanted = successor(view).is_some_and(|wanted| wanted != seat);
+    [report.leaving, report.full, report.damaged, is_leaving(view, seat), is_unwanted]
 }
 
 /// A generation in which only the primary has a role.
@@ -50,7 +51,7 @@ impl Peer {
         if state.phase == Phase::Handover {
             return self.hand_over(view, state);
         }
-        if let Some(next) = view.open_request().and_then(|request| self.answer(state, request)) {
+        if let Some(next) = view.open_request().and_then(|request| self.answer(view, state, request)) {
             return (commits(state), Some(next));
         }
         if !self.is_primary() || self.health.position.is_none() {
@@ -109,7 +110,7 @@ impl Peer {
     }
 
     /// The record that starts or completes an operator's request.
-    fn answer(&mut self, state: &ClusterState, request: Request) -> Option<ClusterState> {
+    fn answer(&mut self, view: &View, state: &ClusterState, request: Request) -> Option<ClusterState> {
         let ended = |refusal| ClusterState { answered: request.serial, refusal, ..state.clone() };
         match request.action {
             Action::Renew(source) if state.source == Some(source) => Some(ClusterState { source: None, ..ended(None) }),
@@ -117,9 +118,20 @@ impl Peer {
                 Some(next_generation(state, Cause::Renewal, self.wall_ms.max(state.epoch + 1), Some(source)))
             }
             Action::Switchover(seat) if seat == self.me.seat => state.is_open().then(|| ended(None)),
-            Action::Switchover(seat) => self
-                .lasts(Wait::Request(request.serial), HANDOVER_TIMEOUT)
-                .then(|| ended(Some(format!("m{seat} did not catch up, or is not eligible to be primary")))),
+            Action::Switchover(_) if view.awaited_check().is_some() => None,
+            Action::Switchover(seat) => {
+                let report = view.members.get(&seat).map(|member| &member.report);
+                let works = report.is_some_and(|one| one.status == Status::Building || one.backlog_s.is_some());
+                let is_over = match works {
+                    true => self.lasts(Wait::Work(request.serial), CATCH_UP_TIMEOUT),
+                    false => self.lasts(Wait::Request(request.serial), HANDOVER_TIMEOUT),
+                };
+                let why = match report.is_some_and(|one| one.damaged) {
+                    true => "has damaged data, and no new copy yet",
+                    false => "did not catch up, or is not eligible to be primary",
+                };
+                is_over.then(|| ended(Some(format!("m{seat} {why}"))))
+            }
         }
     }
 
@@ -175,7 +187,9 @@ impl Peer {
         let is_better = view.member(sync).is_some_and(|sync| flaws(view, &sync.report) < flaws(view, &own));
         let has_backlog = view.member(sync).is_some_and(|sync| sync.report.backlog_s.is_some());
         let is_near = self.health.followers.get(&sync).is_some_and(|sync| self.is_near(sync.replayed));
-        if !is_better || has_backlog || !is_near {
+        // A primary that is stopping, or has no space left, cannot wait.
+        let awaits_check = view.awaited_check().is_some() && !own.leaving && !own.full;
+        if !is_better || has_backlog || !is_near || awaits_check {
             return (commits(&next), Some(next));
         }
         if self.ordered == Config::Yielding(sync) && self.is_done() {

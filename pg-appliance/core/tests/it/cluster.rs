@@ -56,6 +56,9 @@ pub(crate) struct Job {
     pub(crate) still_until: Instant,
     /// Its database does not start before it has a new copy.
     pub(crate) is_corrupt: bool,
+    /// The result of its last scrub, if it reports one.
+    pub(crate) checked_revision: Option<u64>,
+    pub(crate) is_damaged: bool,
     run: u64,
     order: u64,
     outcome: Option<Outcome>,
@@ -267,8 +270,9 @@ impl Cluster {
 
     fn beat(&mut self, seat: u8) {
         let number = self.name().into();
-        let Job { run, report, .. } = &self.jobs[&seat];
-        self.world.send(seat.into(), 0, Message::Beat(*run, self.world.now(), number, Box::new(report.clone())));
+        let Job { run, report, checked_revision, is_damaged, .. } = &self.jobs[&seat];
+        let report = Report { checked_revision: *checked_revision, damaged: *is_damaged, ..report.clone() };
+        self.world.send(seat.into(), 0, Message::Beat(*run, self.world.now(), number, Box::new(report)));
     }
 
     fn changed(&mut self) {

@@ -113,6 +113,12 @@ fn command(cluster: &mut Cluster, line: &str) {
         "crash" => cluster.crash(first),
         "remove" => cluster.remove(first),
         "corrupt" => cluster.job(first).is_corrupt = true,
+        "unchecked" => {
+            cluster.job(first).checked_revision = Some(cluster.view.wanted_revision);
+            cluster.view.wanted_revision += 1;
+        }
+        "damaged" => cluster.job(first).is_damaged = true,
+        "checked" => cluster.job(first).checked_revision = Some(cluster.view.wanted_revision),
         "fill" => cluster.job(first).postgres.is_full = true,
         "pause" => cluster.job(first).still_until = cluster.world.now().after(Duration::from_secs(numbers[1].into())),
         "retire" => cluster.view.wanted.seats.get_mut(&first).unwrap().leaving = true,
