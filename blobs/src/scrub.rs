@@ -37,8 +37,10 @@ fn read_all(store: &Store, mut after: Option<Digest>, shutdown: &Shutdown) -> Re
     loop {
         let page = store.list(after.as_ref(), PAGE_MAX)?;
         for blob in &page.blobs {
-            if store.verify(&blob.digest, Some(&mut pace))? == Verdict::Interrupted {
-                return Ok(());
+            match store.verify(&blob.digest, Some(&mut pace)) {
+                Ok(Verdict::Interrupted) => return Ok(()),
+                Ok(_) => {}
+                Err(error) => log::warn!(error:% = os::text::chain(&error); "a blob was not verified"),
             }
         }
         after = page.next;
@@ -66,7 +68,8 @@ impl Unrepaired {
             if damaged == left && os::clock::now() < again_at {
                 continue;
             }
-            left = damaged;
+            let tried = std::mem::replace(&mut left, damaged);
+            left.retain(|digest| tried.contains(digest) || !store.take_back(digest));
             left.retain(|digest| !copies.is_some_and(|copies| copies.fetch(store, digest)));
             again_at = os::clock::now().after(REPAIR_AGAIN);
             self.0.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&left);

@@ -177,21 +177,31 @@ fn put(blobs: &Blobs, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), Ap
     let blob = blobs.store.put(&digest, announced, &mut exchange.body())?;
     if let Some(others) = blobs.others(call) {
         others.spread(&blobs.store, &digest)?;
+        if blobs.store.damaged().contains(&digest) {
+            return Err(ApiError::retryable(Code::Unavailable, "this host's disk has damaged the content"));
+        }
     }
     exchange.json(200, &blob)
 }
 
 fn get(blobs: &Blobs, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let digest = digest(call)?;
-    let is_large = blobs.store.open_blob(&digest)?.is_some_and(|(_, blob)| blob.size > VERIFIED_FIRST_BYTES_MAX);
-    if !is_large {
-        blobs.store.verify(&digest, None)?;
-    }
-    let here = blobs.store.open_blob(&digest)?.map(|(file, blob)| (Box::new(file) as Box<dyn Read>, blob));
+    let mut is_large = false;
+    let opened = blobs.store.open_blob(&digest).and_then(|found| {
+        is_large = found.is_some_and(|(_, blob)| blob.size > VERIFIED_FIRST_BYTES_MAX);
+        if !is_large {
+            blobs.store.verify(&digest, None)?;
+        }
+        blobs.store.open_blob(&digest)
+    });
+    let (here, failure) = match opened {
+        Ok(found) => (found.map(|(file, blob)| (Box::new(file) as Box<dyn Read>, blob)), None),
+        Err(error) => (None, Some(error)),
+    };
     let elsewhere = || blobs.others(call)?.open(&digest).map(|(reply, blob)| (Box::new(reply) as Box<dyn Read>, blob));
     let Some((mut content, blob)) = here.or_else(elsewhere) else {
         if !blobs.store.damaged().contains(&digest) {
-            return Err(missing(&digest));
+            return Err(failure.map_or_else(|| missing(&digest), ApiError::from));
         }
         let error = Fault::CopyDamaged
             .error(format!("blob {} is damaged, and no host that answers has a good copy", digest.short()));

@@ -9,7 +9,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use host_api::blobs::{Blob, Listing};
 use host_types::{ApiError, Code, Digest};
-use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use sha2::{Digest as _, Sha256};
 
@@ -153,6 +152,34 @@ fn remove_abandoned(uploads: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether a file has this digest. `None` if `pace`, which is that of [`Store::verify`], has ended the reading.
+fn has_digest(
+    file: &mut File,
+    digest: &Digest,
+    mut pace: Option<&mut dyn FnMut(usize) -> bool>,
+) -> io::Result<Option<bool>> {
+    if pace.is_some() {
+        // Without this advice, the cache only hides the disk for longer.
+        let _ = posix_fadvise(&*file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+    }
+    let mut hash = Sha256::new();
+    let mut buffer = vec![0; BUFFER_BYTES];
+    loop {
+        match file.read(&mut buffer) {
+            Ok(0) => return Ok(Some(data_encoding::HEXLOWER.encode(&hash.finalize()) == digest.as_str())),
+            Ok(got) => {
+                hash.update(&buffer[..got]);
+                if pace.as_mut().is_some_and(|pace| !pace(got)) {
+                    return Ok(None);
+                }
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) if os::file::is_damage(&error) => return Ok(Some(false)),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
 impl Store {
     /// Open or create the directory, and remove unfinished uploads.
     ///
@@ -220,13 +247,15 @@ impl Store {
         Ok(())
     }
 
-    /// Store the bytes of `content`. `announced` is the length, if the client sent one. If the blob already exists,
+    /// Store the bytes of `content`. `announced` is the length, if the client sent one. If the blob is here and intact,
     /// `content` is not read and the blob's age is reset.
     ///
     /// # Errors
     /// See [`StoreBlobError`]. A failed upload leaves no file behind.
     pub fn put(&self, digest: &Digest, announced: Option<u64>, content: &mut dyn Read) -> Result<Blob, StoreBlobError> {
-        if let Some(blob) = self.touch(digest)? {
+        if self.verify(digest, None)? == Verdict::Intact
+            && let Some(blob) = self.touch(digest)?
+        {
             return Ok(blob);
         }
         if announced.is_some_and(|length| length > self.blob_bytes_max) {
@@ -332,34 +361,21 @@ impl Store {
     pub(crate) fn verify(
         &self,
         digest: &Digest,
-        mut pace: Option<&mut dyn FnMut(usize) -> bool>,
+        pace: Option<&mut dyn FnMut(usize) -> bool>,
     ) -> Result<Verdict, StoreBlobError> {
         let Some((mut file, _)) = self.open_blob(digest)? else { return Ok(Verdict::Absent) };
-        if pace.is_some() {
-            // Without this advice, the cache only hides the disk for longer.
-            let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        match has_digest(&mut file, digest, pace).map_err(disk("read", &self.path(digest)))? {
+            Some(true) => Ok(Verdict::Intact),
+            Some(false) => self.set_aside(digest, &file).map(|()| Verdict::Absent),
+            None => Ok(Verdict::Interrupted),
         }
-        let mut hash = Sha256::new();
-        let mut buffer = vec![0; BUFFER_BYTES];
-        let is_intact = loop {
-            match file.read(&mut buffer) {
-                Ok(0) => break data_encoding::HEXLOWER.encode(&hash.finalize()) == digest.as_str(),
-                Ok(got) => {
-                    hash.update(&buffer[..got]);
-                    if pace.as_mut().is_some_and(|pace| !pace(got)) {
-                        return Ok(Verdict::Interrupted);
-                    }
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.raw_os_error() == Some(Errno::EIO as i32) => break false,
-                Err(error) => return Err(disk("read", &self.path(digest))(error)),
-            }
-        };
-        if is_intact {
-            return Ok(Verdict::Intact);
-        }
-        self.set_aside(digest, &file)?;
-        Ok(Verdict::Absent)
+    }
+
+    /// Take back a blob that was set aside if the disk has it intact, because only its cache or one read was wrong.
+    pub(crate) fn take_back(&self, digest: &Digest) -> bool {
+        let path = self.damaged.join(digest.as_str());
+        let is_intact = File::open(&path).and_then(|mut file| has_digest(&mut file, digest, Some(&mut |_| true)));
+        matches!(is_intact, Ok(Some(true))) && self.name(digest, &path).is_ok()
     }
 
     /// Move a damaged file out of the way, unless another reader has, and a good copy may have taken its name.

@@ -147,9 +147,11 @@ pub(crate) fn start(agent: &Agent) -> io::Result<()> {
 fn lease_volumes(agent: &Agent, records: &[&Standby]) -> Result<(), ApiError> {
     let tools = &agent.shared.tools;
     let host = &agent.shared.options.host;
-    let own =
-        records.iter().filter(|record| record.from == *host).flat_map(|record| &record.volumes).cloned().into_set();
     let marked = tools.volumes.leased();
+    // A restored standby has no copy that could be promoted until it gets its first host.
+    let has_begun = |record: &Standby| record.to.is_some() || record.volumes.iter().any(|one| marked.contains(one));
+    let own = records.iter().filter(|record| record.from == *host && has_begun(record));
+    let own = own.flat_map(|record| &record.volumes).cloned().into_set();
     // A volume keeps its lease until the store has shown where it is.
     *lock(&agent.shared.standbys.leased) = own.iter().chain(&marked).cloned().into_set();
     let mut outcome = own.iter().try_for_each(|volume| tools.volumes.require_lease(volume));

@@ -103,3 +103,26 @@ fn scrub_repairs_a_copy_that_nobody_reads_and_names_a_blob_without_a_good_one() 
     assert_eq!(read(&alone, &digest).unwrap(), content);
     await_status(&[]);
 }
+
+#[test]
+fn upload_replaces_damage_that_was_not_noticed_and_a_wrong_read_loses_nothing() {
+    let alone = Running::start(|_, _| {});
+    let (digest, content) = put(&alone, 1);
+    damage(&alone, &digest, &mut Rng::new(1));
+    put(&alone, 1);
+    assert_eq!(fs::read(file(&alone, &digest)).unwrap(), content);
+
+    let aside = alone.dir.path().join("blobs/damaged").join(digest.as_str());
+    let (other, content) = put(&alone, 2);
+    fs::rename(file(&alone, &other), aside.with_file_name(other.as_str())).unwrap();
+    wait_until("its return", PATIENCE, || (read(&alone, &other).ok()? == content).then_some(()));
+}
+
+#[test]
+fn reader_continues_from_another_host_if_the_disk_refuses() {
+    let stores = cluster(Duration::from_hours(24));
+    let (digest, content) = put(&stores[0].0, 1);
+    let path = file(&stores[0].0, &digest);
+    fs::remove_file(&path).and_then(|()| fs::create_dir(&path)).unwrap();
+    assert_eq!(read(&stores[0].0, &digest).unwrap(), content);
+}

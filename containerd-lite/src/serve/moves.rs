@@ -132,7 +132,7 @@ impl Source<'_> {
         let sender = volumes.send(sender, (&record.volumes, on_standby), self.settled, &mut progress)?;
         if let Some(standby) = &standby {
             standby.wait(
-                standby.demand(if pass == CopyPass::Final { Demand::Last } else { Demand::Round }),
+                standby.demand(if pass == CopyPass::Final { Demand::Switch } else { Demand::Round }),
                 &mut progress,
             )?;
         }

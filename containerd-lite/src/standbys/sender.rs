@@ -13,7 +13,7 @@ use rpc::endpoint::{Endpoint, Raw};
 use rpc::{CallError, Client};
 use stdx::Instant;
 use volumes::limits::MOVE_MEMORY_SHARE;
-use volumes::standby::{Findings, Lag, Round, Source, lease};
+use volumes::standby::{Findings, Lag, Round, Sent, Source, lease};
 use volumes::transfer::Wire;
 
 use super::{lock, millis};
@@ -27,6 +27,9 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Interval between reports to a waiting move.
 const WAIT_STEP: Duration = Duration::from_millis(200);
 
+/// The time without a caller after which a demanded comparison goes on at its usual rate.
+const ABANDONED: Duration = Duration::from_secs(10);
+
 /// Rounds without a commit after which a demanded comparison is left to the last round.
 const MISSES_MAX: u32 = 3;
 
@@ -36,10 +39,12 @@ pub(crate) enum Demand {
     /// Any round, without a rest before it.
     Round,
     /// A comparison of all contents, with rounds between its steps. If the copy cannot be committed while the jobs run, the
-    /// comparison is left to [`Demand::Last`].
+    /// comparison is left to [`Demand::Switch`].
     Comparison,
     /// A complete copy of volumes whose jobs have stopped.
     Last,
+    /// The same before a move switches to the copy, with the rest of its comparison.
+    Switch,
 }
 
 /// Receives the number of bytes sent since its last call, and returns whether to continue.
@@ -76,6 +81,9 @@ struct State {
     /// Those of the last complete comparison.
     findings: Option<Findings>,
     repaired_files: u64,
+    damaged: Vec<String>,
+    /// The last time at which a caller waited.
+    awaited_at: Option<Instant>,
 }
 
 /// The state of one epoch of a standby on its source.
@@ -159,7 +167,7 @@ impl Sender {
             sent_bytes: state.sent_bytes,
             compared_ms: state.findings.as_ref().map(|findings| findings.began.unix_millis()),
             repaired_files: state.repaired_files,
-            damaged: state.findings.iter().flat_map(|findings| findings.damaged.clone()).collect(),
+            damaged: state.damaged.clone(),
         }
     }
 
@@ -167,6 +175,7 @@ impl Sender {
     pub(crate) fn demand(&self, demand: Demand) -> u64 {
         self.change(|state| {
             state.demand = state.demand.max(Some(demand));
+            state.awaited_at = Some(os::clock::now());
             state.begun + 1
         })
     }
@@ -176,7 +185,8 @@ impl Sender {
         let mut reported = lock(&self.state).sent_bytes;
         loop {
             let waited = self.changed.wait_timeout_while(lock(&self.state), WAIT_STEP, |state| state.ended < number);
-            let state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            let mut state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state.awaited_at = Some(os::clock::now());
             if state.ended >= number {
                 let error = state
                     .failure
@@ -210,9 +220,10 @@ impl Sender {
             os::clock::pause(WAIT_STEP);
         }
         os::clock::pause(2 * lease::POLL);
-        loop {
+        let mut sent = Sent::default();
+        while !lock(&self.state).has_ended {
             let began = os::clock::now();
-            let Err(error) = self.follow(agent) else { return };
+            let Err(error) = self.follow(agent, &mut sent) else { continue };
             delay = if error.fault() == Fault::HostAbsent || os::clock::now().since(began) > RETRY_MAX {
                 RETRY_MIN
             } else {
@@ -235,8 +246,8 @@ impl Sender {
         }
     }
 
-    /// Run rounds on one connection until the standby ends.
-    fn follow(&self, agent: &Agent) -> Result<(), ApiError> {
+    /// Run rounds on one connection until the standby ends, or needs a new connection.
+    fn follow(&self, agent: &Agent, sent: &mut Sent) -> Result<(), ApiError> {
         let record = &self.record;
         let Some(to) = record.to.as_ref().filter(|_| lock(&self.state).target.is_some()) else {
             return Err(Fault::HostAbsent.error("its host is unreachable"));
@@ -250,24 +261,35 @@ impl Sender {
             state.sent_bytes += bytes;
             !state.has_ended
         };
-        let mut source =
-            Source::open(&agent.shared.tools.volumes, &record.volumes, Wire::new(stream, early)?, &mut progress)?;
+        let wire = Wire::new(stream, early)?;
+        let mut source = Source::open(&agent.shared.tools.volumes, &record.volumes, (wire, sent), &mut progress)?;
+        let outcome = self.rounds(agent, &mut source, &mut progress);
+        *sent = source.close();
+        outcome
+    }
+
+    fn rounds(&self, agent: &Agent, source: &mut Source<'_>, progress: &mut Progress<'_>) -> Result<(), ApiError> {
+        let mut is_first = true;
         loop {
             source.limit_memory(self.memory_left(agent));
-            let demand = self.change(|state| {
+            let (demand, has_comparisons) = self.change(|state| {
                 state.begun += 1;
-                state.demand.take()
+                (state.demand.take(), state.target.is_some_and(|target| target.has_comparisons))
             });
             let rest = match demand {
-                Some(Demand::Last) => self.last_round(agent, &mut source, &mut progress)?,
-                Some(Demand::Comparison) => self.compare_all(agent, &mut source, &mut progress)?,
+                // A target of an earlier version reads its copy only for the listing that a connection begins with.
+                Some(Demand::Comparison) if !has_comparisons && !is_first => return Ok(()),
+                Some(Demand::Comparison) => self.compare_all(agent, source, progress)?,
+                Some(last @ (Demand::Last | Demand::Switch)) => self.last_round(agent, source, last, progress)?,
                 Some(Demand::Round) | None => {
-                    let rest = self.round(agent, &mut source, &mut progress)?;
-                    self.compare(&mut source, false)?;
+                    let rest = self.round(agent, source, progress)?;
+                    self.compare(source, None)?;
                     rest
                 }
             };
-            self.change(|state| state.ended = state.begun);
+            is_first = false;
+            let damaged = source.damaged();
+            self.change(|state| (state.ended, state.damaged) = (state.begun, damaged));
             if !self.rest(rest) {
                 return Ok(());
             }
@@ -291,11 +313,11 @@ impl Sender {
     }
 
     /// Take a step of the comparison. Returns whether it has ended, or is impossible with a target of an earlier version.
-    fn compare(&self, source: &mut Source<'_>, is_urgent: bool) -> Result<bool, ApiError> {
+    fn compare(&self, source: &mut Source<'_>, hurry: Option<Duration>) -> Result<bool, ApiError> {
         if lock(&self.state).target.is_none_or(|target| !target.has_comparisons) {
             return Ok(true);
         }
-        let Some(findings) = source.compare(is_urgent)? else { return Ok(false) };
+        let Some(findings) = source.compare(hurry)? else { return Ok(false) };
         self.change(|state| {
             state.repaired_files += findings.repaired_files;
             state.findings = Some(findings);
@@ -316,7 +338,10 @@ impl Sender {
         loop {
             let rest = self.round(agent, source, progress)?;
             misses = if source.is_committed() { 0 } else { misses + 1 };
-            if self.compare(source, true)? || misses >= MISSES_MAX || lock(&self.state).demand == Some(Demand::Last) {
+            let is_done = self.compare(source, Some(rest))?;
+            let state = lock(&self.state);
+            let is_awaited = state.awaited_at.is_some_and(|at| os::clock::now().since(at) < ABANDONED);
+            if is_done || misses >= MISSES_MAX || !is_awaited || state.demand >= Some(Demand::Last) {
                 return Ok(rest);
             }
         }
@@ -326,11 +351,12 @@ impl Sender {
         &self,
         agent: &Agent,
         source: &mut Source<'_>,
+        demand: Demand,
         progress: &mut Progress<'_>,
     ) -> Result<Duration, ApiError> {
         let mut cut_at = source.last_round(&|| self.check_idle(agent), progress)?;
-        if lock(&self.state).owes_comparison {
-            while !self.compare(source, true)? {}
+        if demand == Demand::Switch && lock(&self.state).owes_comparison {
+            self.compare(source, Some(Duration::MAX))?;
             cut_at = source.last_round(&|| self.check_idle(agent), progress)?;
         }
         self.change(|state| {

@@ -26,7 +26,7 @@ pub enum Verdict {
 /// Check a layer, and repair it if necessary. `pace` receives the length of each piece that was read, and can end the check.
 ///
 /// # Errors
-/// If `pace` has failed, the layer was removed meanwhile, or a repair cannot be written.
+/// If `pace` has failed, or the layer was removed meanwhile.
 pub fn check(
     options: &StackOptions,
     layer: &StackLayer,
@@ -35,6 +35,13 @@ pub fn check(
     if is_intact(layer, pace)? {
         return Ok(Verdict::Intact);
     }
+    Ok(repair(options, layer, pace).unwrap_or_else(|error| {
+        log::warn!(layer:% = layer.name, error:% = os::text::chain(&error); "a damaged stack layer was not repaired");
+        Verdict::Damaged
+    }))
+}
+
+fn repair(options: &StackOptions, layer: &StackLayer, pace: &mut tree::Pace<'_>) -> Result<Verdict, StackError> {
     let locks = options.dir.join("locks");
     fs::create_dir_all(&locks).map_err(at("make", &locks))?;
     let _held = lock(&locks.join(layer.digest.short()))?;
@@ -50,7 +57,7 @@ pub fn check(
 fn is_intact(layer: &StackLayer, pace: &mut tree::Pace<'_>) -> Result<bool, StackError> {
     match tree::read_paced(&layer.dir, pace) {
         Ok(found) => Ok(found.digest == layer.digest.as_str()),
-        Err(error) if error.raw_os_error() == Some(nix::errno::Errno::EIO as i32) => Ok(false),
+        Err(error) if os::file::is_damage(&error) => Ok(false),
         Err(error) => Err(at("read", &layer.dir)(error)),
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! DATA_DIR/volumes/.standby/copies/<standby>/       on the target: see `transfer::journal`
 //!                           sources/<volume>        on the source: its jobs need a `lease`
+//!                           damaged/<volume>        on the source: its files that only the copy has intact
 //!                           returned/<volume>/      on a former source: snapshots for the volume's new host
 //! ```
 
@@ -25,6 +26,7 @@ mod pace;
 mod returned;
 mod source;
 
+pub use super::transfer::Sent;
 pub use comparison::Findings;
 pub use pace::Lag;
 pub use source::{Round, Source};
@@ -42,6 +44,10 @@ pub fn raise_priority() {
 impl Volumes {
     fn standby_dir(&self, kind: &str) -> PathBuf {
         self.dir.join(STANDBY).join(kind)
+    }
+
+    fn damage_record(&self, volume: &VolumeName) -> PathBuf {
+        self.standby_dir("damaged").join(volume.as_str())
     }
 
     /// The names in one of the directories of standbys.

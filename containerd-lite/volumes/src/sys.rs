@@ -16,8 +16,9 @@ pub(crate) fn start_writeback(file: &File) -> io::Result<()> {
     }
 }
 
-/// Give the calling thread, and the threads that it starts, the processor before the other threads of its control group.
+/// Give the calling thread, and the threads that it starts, nine times the weight of the other threads of its control group. More
+/// would starve the store's member, which renews the leases.
 pub(crate) fn raise_priority() -> io::Result<()> {
     // SAFETY: the call takes no pointer. On Linux, the id 0 means the calling thread.
-    if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, -20) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, -10) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -40,6 +40,7 @@ mod journal;
 mod mirror;
 mod receive;
 mod send;
+mod sent;
 
 pub(crate) use compare::{Compared, Cursor as CompareCursor};
 pub(crate) use cut::Walked;
@@ -47,6 +48,8 @@ pub(crate) use journal::Journal;
 pub use receive::receive;
 pub(crate) use receive::receive_whole;
 pub use send::{Roots, Sender};
+pub(crate) use sent::Damage;
+pub use sent::Sent;
 
 /// Failure of a transfer, after which its connection is unusable.
 #[derive(Debug, thiserror::Error)]

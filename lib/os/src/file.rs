@@ -200,6 +200,13 @@ pub fn remove_if_exists(path: &Path) -> Result<(), FileError> {
     }
 }
 
+/// Whether an error means that the disk or the file system has lost what was stored.
+#[must_use]
+pub fn is_damage(error: &io::Error) -> bool {
+    // Linux's EIO, and the EBADMSG and EUCLEAN by which its file systems report wrong checksums and structures.
+    cfg!(target_os = "linux") && matches!(error.raw_os_error(), Some(5 | 74 | 117))
+}
+
 /// Raise the open file limit (by default 1,024) to the hard limit, and return it.
 #[cfg(target_os = "linux")]
 #[must_use]

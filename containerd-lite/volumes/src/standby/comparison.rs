@@ -1,6 +1,5 @@
 //! The schedule of a standby's comparisons, and their findings.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use os::clock::WallTime;
@@ -13,9 +12,6 @@ use crate::transfer::{CompareCursor, Compared};
 const REST_MIN: Duration = Duration::from_mins(5);
 const REST_MAX: Duration = Duration::from_hours(24);
 
-/// The damaged files that are named.
-const DAMAGED_MAX: usize = 5;
-
 /// The results of a complete comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Findings {
@@ -23,8 +19,6 @@ pub struct Findings {
     pub began: WallTime,
     /// The number of files that were damaged in the copy, and are sent again.
     pub repaired_files: u64,
-    /// Some of the files that are damaged in the source.
-    pub damaged: BTreeSet<String>,
 }
 
 /// A comparison in progress.
@@ -66,7 +60,7 @@ impl Comparison {
         let start = || Running {
             cursor: CompareCursor::new(),
             began: now,
-            findings: Findings { began: os::clock::wall(), repaired_files: 0, damaged: BTreeSet::new() },
+            findings: Findings { began: os::clock::wall(), repaired_files: 0 },
             last_repaired: None,
         };
         &mut self.running.get_or_insert_with(start).cursor
@@ -84,8 +78,6 @@ impl Comparison {
                 running.last_repaired = Some(file);
             }
         }
-        let room = DAMAGED_MAX - running.findings.damaged.len();
-        running.findings.damaged.extend(compared.damaged.into_iter().take(room));
         if !compared.is_complete {
             return None;
         }

@@ -118,8 +118,10 @@ impl Volumes {
     /// Undo that, for running jobs too.
     pub fn release_lease(&self, leases: &Leases, volume: &VolumeName) -> Result<(), ApiError> {
         leases.write(volume, RELEASED)?;
-        let mark = self.source_mark(volume);
-        os::file::remove_if_exists(&mark).map_err(|error| failed("remove", &mark)(error.source))
+        for path in [self.damage_record(volume), self.source_mark(volume)] {
+            os::file::remove_if_exists(&path).map_err(|error| failed("remove", &path)(error.source))?;
+        }
+        Ok(())
     }
 
     /// Fail if a job needs a lease to start on the volume, and this host does not get it within a moment.

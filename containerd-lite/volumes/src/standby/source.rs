@@ -1,12 +1,14 @@
 //! The source of a standby: each round brings the copy to the state of one instant.
 
 use std::ffi::CString;
+use std::path::PathBuf;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use data_dir::tree;
 use host_types::units::format_size;
 use host_types::{ApiError, Code, VolumeName};
+use os::file::Durability;
 use stdx::{Instant, IntoTree as _};
 
 use super::comparison::{Comparison, Findings};
@@ -14,13 +16,13 @@ use super::pace::{self, Lag, Step};
 use crate::Volumes;
 use crate::limits::{MOVE_STEP_BYTES, STANDBY_SILENCE_MAX};
 use crate::snapshots::Frozen;
-use crate::transfer::{Roots, Sender, Walked, Wire};
+use crate::transfer::{Damage, Roots, Sender, Sent, Walked, Wire};
 
 /// The amount by which uncommitted changes may exceed the volumes' size, before the target drops them.
 const UNCOMMITTED_BYTES_MAX: u64 = 1 << 30;
 
-/// The time for which a comparison that someone waits for runs between two rounds.
-const URGENT_COMPARISON: Duration = Duration::from_secs(2);
+/// The damaged files that are named.
+const NAMED_MAX: usize = 5;
 
 /// The outcome of a round.
 #[derive(Debug, Default)]
@@ -60,14 +62,16 @@ pub struct Source<'a> {
     uncommitted: Option<u64>,
     misses: u32,
     comparison: Comparison,
+    /// The file in which known damage outlasts the daemon, and its contents.
+    damage_record: (PathBuf, Vec<Damage>),
 }
 
 impl<'a> Source<'a> {
-    /// Begin or resume. `progress` receives the number of bytes sent since its last call, and returns whether to continue.
+    /// Begin or resume, with the record that [`Source::close`] has returned. `progress` receives the number of bytes sent since its last call, and returns whether to continue.
     pub fn open(
         volumes: &'a Volumes,
         names: &[VolumeName],
-        wire: Wire,
+        (wire, sent): (Wire, &mut Sent),
         progress: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Source<'a>, ApiError> {
         let total_bytes = names.iter().map(|name| tree::size(&volumes.path(name)).unwrap_or(0)).sum();
@@ -76,7 +80,34 @@ impl<'a> Source<'a> {
         let text = |name: &VolumeName| CString::new(name.as_str()).expect("the name of a volume has no NUL");
         let roots = names.iter().map(|name| (text(name), text(name))).into_map();
         let comparison = Comparison::new(os::clock::now());
-        Ok(Source { volumes, roots, sender, total_bytes, uncommitted: Some(0), misses: 0, comparison })
+        let path = volumes.damage_record(&names[0]);
+        let known = std::fs::read(&path).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default();
+        sender.sent = std::mem::take(sent);
+        if sender.sent.damaged().is_empty() {
+            sender.sent.adopt(Vec::clone(&known));
+        }
+        let damage_record = (path, known);
+        Ok(Source { volumes, roots, sender, total_bytes, uncommitted: Some(0), misses: 0, comparison, damage_record })
+    }
+
+    /// End the connection.
+    #[must_use]
+    pub fn close(self) -> Sent {
+        self.sender.sent
+    }
+
+    /// Some of the files that are damaged here and intact in the copy. A change of them is written to the disk.
+    pub fn damaged(&mut self) -> Vec<String> {
+        let (damaged, (path, recorded)) = (self.sender.sent.damaged(), &mut self.damage_record);
+        if damaged != recorded {
+            *recorded = damaged.to_vec();
+            let text = serde_json::to_vec(damaged).expect("it has no map");
+            let made = os::file::make_dir(path.parent().unwrap_or(path), 0o700);
+            if let Err(error) = made.and_then(|()| os::file::replace(path, &text, 0o600, Durability::Synced)) {
+                log::warn!(error:% = os::text::chain(&error); "damaged files are remembered only until the daemon restarts");
+            }
+        }
+        damaged.iter().take(NAMED_MAX).map(Damage::name).collect()
     }
 
     /// Limit the memory for the model of the copy.
@@ -125,16 +156,17 @@ impl<'a> Source<'a> {
         self.uncommitted.is_none()
     }
 
-    /// Have the next comparison begin at the first file.
+    /// Have the next comparison begin at the first file, and the next round send what it cannot check.
     pub fn restart_comparison(&mut self) {
+        self.sender.resend_links();
         self.comparison.restart();
     }
 
-    /// Continue the comparison of the contents, at its bounded rate unless it `is_urgent`. Returns the findings at its end. The
-    /// next round repairs the copy.
-    pub fn compare(&mut self, is_urgent: bool) -> Result<Option<Findings>, ApiError> {
+    /// Continue the comparison of the contents, at its bounded rate, or at full speed for the time `hurry`. Returns the findings
+    /// at its end. The next round repairs the copy.
+    pub fn compare(&mut self, hurry: Option<Duration>) -> Result<Option<Findings>, ApiError> {
         let began = os::clock::now();
-        let bytes = if is_urgent { MOVE_STEP_BYTES } else { self.comparison.allowance(began) };
+        let bytes = if hurry.is_some() { MOVE_STEP_BYTES } else { self.comparison.allowance(began) };
         if bytes == 0 || !self.is_committed() {
             return Ok(None);
         }
@@ -142,7 +174,7 @@ impl<'a> Source<'a> {
             let compared = self.sender.compare(&self.volumes.dir, self.comparison.cursor(began), bytes)?;
             let now = os::clock::now();
             let findings = self.comparison.record(now, compared);
-            if findings.is_some() || !is_urgent || now.since(began) >= URGENT_COMPARISON {
+            if findings.is_some() || hurry.is_none_or(|time| now.since(began) >= time) {
                 return Ok(findings);
             }
         }

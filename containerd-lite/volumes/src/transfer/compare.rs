@@ -17,11 +17,12 @@ use serde::{Deserialize, Serialize};
 
 use super::blocks::{Blocks, Hash};
 use super::mirror::{self, Kind, Known, Mirror, Version};
+use super::sent::{Sent, shown};
 use super::{Op, TransferError, Wire, send};
 use crate::limits::{COMPARE_FILE_BYTES, MOVE_STEP_BYTES};
 
 /// The hash of no block, which makes the next pass send the block that has it.
-const UNKNOWN: Hash = [0, 0];
+pub(super) const UNKNOWN: Hash = [0, 0];
 
 /// A range of a file, with the contents that it should have.
 #[derive(Debug, Serialize, Deserialize)]
@@ -52,8 +53,6 @@ pub(crate) struct Cursor {
 pub(crate) struct Compared {
     /// The files of the copy that the next pass repairs.
     pub(crate) repaired: Vec<String>,
-    /// The files of the source that are damaged.
-    pub(crate) damaged: Vec<String>,
     /// The bytes that each side has read, with an allowance for each file.
     pub(crate) bytes: u64,
     /// Whether it has reached the last file.
@@ -161,8 +160,8 @@ pub(super) fn check_copy(top: &Path, parts: &[Part], block_bytes: u64) -> Result
 }
 
 /// On the source: whether a file differs from a part although it is the `version` that was sent. Fills in the part's length.
-fn is_damaged(top: &Path, part: &mut Part, version: Option<Version>, block_bytes: u64) -> Result<bool, TransferError> {
-    let is_unchanged = |stat: &FileStat| version.is_some() && Version::of(stat, i64::MAX) == version;
+fn is_damaged(top: &Path, part: &mut Part, version: Version, block_bytes: u64) -> Result<bool, TransferError> {
+    let is_unchanged = |stat: &FileStat| Version::of(stat, i64::MAX) == Some(version);
     let Some((file, stat)) = open(top, &part.path)? else { return Ok(false) };
     if !is_unchanged(&stat) {
         return Ok(false);
@@ -173,15 +172,10 @@ fn is_damaged(top: &Path, part: &mut Part, version: Option<Version>, block_bytes
     Ok(differs && fstat(&file).is_ok_and(|after| is_unchanged(&after)))
 }
 
-fn shown(part: &Part) -> String {
-    let below_the_volume = part.path.iter().skip(1).map(|name| name.to_string_lossy());
-    os::text::printable(&Vec::from_iter(below_the_volume).join("/"), 200)
-}
-
-/// Have the next pass read a file again, and send these of its blocks.
-fn forget(known: &mut Known, indexes: &[u64]) {
+/// Have the next pass send these blocks of a file again.
+fn forget(known: &mut Known, sent: &mut Sent, indexes: &[u64]) {
     let Kind::File(blocks) = &mut known.kind else { return };
-    known.version = None;
+    sent.repairs.extend(known.version.take());
     for index in indexes {
         match blocks.binary_search_by_key(index, |(index, _)| *index) {
             Ok(at) => blocks[at].1 = UNKNOWN,
@@ -193,7 +187,7 @@ fn forget(known: &mut Known, indexes: &[u64]) {
 /// Compare about `bytes` more of the trees in `top`. The target must have applied all passes.
 pub(super) fn step(
     wire: &mut Wire,
-    (mirror, block_bytes): (&mut Mirror, u64),
+    (mirror, sent, block_bytes): (&mut Mirror, &mut Sent, u64),
     (top, cursor): (&Path, &mut Cursor),
     bytes: u64,
 ) -> Result<Compared, TransferError> {
@@ -209,20 +203,22 @@ pub(super) fn step(
             compared.is_complete = true;
             break;
         };
-        if is_damaged(top, &mut part, version, block_bytes)? {
-            compared.damaged.push(shown(&part));
+        if let Some(version) = version
+            && is_damaged(top, &mut part, version, block_bytes)?
+        {
+            sent.note_damage(&part.path, version);
         }
         let data_bytes = part.blocks.len() as u64 * block_bytes;
         compared.bytes += COMPARE_FILE_BYTES + data_bytes.min(part.len.unwrap_or(u64::MAX));
         name_bytes += part.path.iter().map(|name| name.as_bytes().len() as u64 + 1).sum::<u64>();
-        keys.push((key, part.path.last().cloned().unwrap_or_default(), shown(&part)));
+        keys.push((key, part.path.last().cloned().unwrap_or_default(), shown(&part.path)));
         parts.push(part);
     }
     wire.send(&Op::Compare(parts))?;
     for (at, indexes) in wire.expect::<Result<Differences, ApiError>>()?.map_err(TransferError::Refused)? {
         let (key, name, shown) = keys.get(at).ok_or(TransferError::Protocol("a difference has no part"))?;
         if let Some(known) = mirror.dirs.get_mut(key).and_then(|entries| entries.get_mut(name)) {
-            forget(known, &indexes);
+            forget(known, sent, &indexes);
             compared.repaired.push(shown.clone());
         }
     }

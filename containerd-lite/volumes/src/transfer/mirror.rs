@@ -8,6 +8,7 @@ use data_dir::tree;
 use nix::dir::Dir;
 use nix::fcntl::{AtFlags, OFlag, openat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstatat};
+use serde::{Deserialize, Serialize};
 
 use super::blocks::{Blocks, Hash};
 use super::{Listed, TransferError, Wire, failed};
@@ -16,7 +17,7 @@ use super::{Listed, TransferError, Wire, failed};
 const LEVELS_ABOVE: usize = 3;
 
 /// Identifies one state of an entry: every change of its content or attributes sets its change time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Version {
     inode: u64,
     changed: (i64, i64),
@@ -63,6 +64,22 @@ impl Mirror {
     pub(super) fn new_key(&mut self) -> u64 {
         self.last_key += 1;
         self.last_key
+    }
+
+    pub(super) fn find(&self, path: &[CString]) -> Option<&Known> {
+        let (name, above) = path.split_last()?;
+        let below = |key, name| match self.dirs.get(&key)?.get(name)?.kind {
+            Kind::Dir(below) => Some(below),
+            _ => None,
+        };
+        self.dirs.get(&above.iter().try_fold(0, below)?)?.get(name)
+    }
+
+    /// Have the next pass send the symbolic links again, of which the model has no contents.
+    pub(super) fn forget_links(&mut self) {
+        for known in self.dirs.values_mut().flat_map(Entries::values_mut) {
+            known.version.take_if(|_| matches!(known.kind, Kind::Other));
+        }
     }
 
     /// Read the target's listing. `go_on` is called for each line, and can cancel.

@@ -15,9 +15,10 @@ use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
 use stdx::IntoTree as _;
 
 use super::blocks::{self, Blocks, Hash};
-use super::compare::{self, Compared, Cursor};
+use super::compare::{self, Compared, Cursor, UNKNOWN};
 use super::cut::{Cloned, Freeze, Purpose, Walked, clone_file};
 use super::mirror::{self, Entries, Kind, Known, Mirror, Version};
+use super::sent::{self, Sent};
 use super::{Attributes, Hello, Op, TransferError, Wire, failed};
 use crate::limits::{
     MOVE_BLOCK_BYTES, MOVE_BLOCKS_WANTED, MOVE_MEMORY_SHARE, MOVE_STEP_BYTES, MOVE_XATTR_BYTES_MAX,
@@ -44,6 +45,8 @@ pub struct Sender {
     wire: Wire,
     block_bytes: u64,
     pub(super) mirror: Mirror,
+    /// It stays empty in a move.
+    pub(crate) sent: Sent,
     /// The limit of the model's size, in bytes.
     pub(crate) memory_bytes: u64,
     /// Whether a standby's cut can clone files.
@@ -58,7 +61,7 @@ impl Sender {
         wire.request(&Hello { block_bytes, total_bytes })?;
         let mirror = Mirror::read(&mut wire, &mut || progress(0))?;
         let memory_bytes = os::memory::total_bytes().unwrap_or(1 << 30) / MOVE_MEMORY_SHARE;
-        Ok(Sender { wire, block_bytes, mirror, memory_bytes, has_reflinks: false })
+        Ok(Sender { wire, block_bytes, mirror, sent: Sent::default(), memory_bytes, has_reflinks: false })
     }
 
     /// Send all changes, and wait until the target has synced them. Entries that changed in the second `settled` or
@@ -82,6 +85,7 @@ impl Sender {
         progress: &mut Progress<'_>,
     ) -> Result<Walked, TransferError> {
         let walked = self.walk(trees, (Purpose::Ahead, settled), None, progress)?;
+        self.sent.prune(&self.mirror, walked.entries);
         self.wire.send(&Op::Next).map(|()| walked)
     }
 
@@ -107,7 +111,12 @@ impl Sender {
 
     /// Compare about `bytes` more of a standby's committed copy and of its source in `dir`.
     pub(crate) fn compare(&mut self, dir: &Path, cursor: &mut Cursor, bytes: u64) -> Result<Compared, TransferError> {
-        compare::step(&mut self.wire, (&mut self.mirror, self.block_bytes), (dir, cursor), bytes)
+        compare::step(&mut self.wire, (&mut self.mirror, &mut self.sent, self.block_bytes), (dir, cursor), bytes)
+    }
+
+    /// Have the next pass send the entries again that a comparison cannot check.
+    pub(crate) fn resend_links(&mut self) {
+        self.mirror.forget_links();
     }
 
     /// Fail if the target has.
@@ -416,7 +425,14 @@ impl Pass<'_, '_, '_> {
         if before.is_some() && self.walked.largest.as_ref().is_none_or(|(largest, _)| *largest < len) {
             self.walked.largest = Some((len, name.clone()));
         }
-        let after = self.content(name, (&file, len), before.unwrap_or_default())?;
+        let before = before.unwrap_or_default();
+        let blocks = Blocks { file: &file, len, block_bytes: self.sender.block_bytes };
+        let standby_version = version.filter(|_| self.purpose == Purpose::Ahead);
+        let has_arrived = standby_version.is_some_and(|version| self.sender.sent.has_arrived(version, before, blocks));
+        let after = self.content(name, (&file, len), (before, has_arrived))?;
+        if let Some(version) = standby_version {
+            self.sender.sent.record(version, sent::digest(&after, blocks));
+        }
         self.send(&Op::Close(attributes(&file, name)?))?;
         Ok(Some(Known { version, kind: Kind::File(after) }))
     }
@@ -425,18 +441,19 @@ impl Pass<'_, '_, '_> {
         let known = self.sender.mirror.dirs.get_mut(&key).and_then(|entries| entries.remove(&name));
         let Some(Known { kind: Kind::File(before), .. }) = known else { return Ok(()) };
         path.iter().try_for_each(|dir| self.send(&Op::Enter(dir.clone())))?;
-        let after = self.content(&name, (&file, stat.st_size.cast_unsigned()), &before)?;
+        let after = self.content(&name, (&file, stat.st_size.cast_unsigned()), (&before, false))?;
         self.send(&Op::Close(attributes))?;
         self.sender.mirror.dirs.entry(key).or_default().insert(name, Known { version: None, kind: Kind::File(after) });
         path.iter().try_for_each(|_| self.send(&Op::Up))
     }
 
-    /// Open a file on the target, and send the blocks that differ from `before`. Returns the blocks that it then has.
+    /// Open a file on the target, and send the blocks that differ from `before`. Returns the blocks that it then has. If this
+    /// version `has_arrived`, a difference would be damage to the source, so only the blocks that the target lacks are sent.
     fn content(
         &mut self,
         name: &CString,
         (file, len): (&File, u64),
-        before: &[(u64, Hash)],
+        (before, has_arrived): (&[(u64, Hash)], bool),
     ) -> Result<Vec<(u64, Hash)>, TransferError> {
         let blocks = Blocks { file, len, block_bytes: self.sender.block_bytes };
         self.send(&Op::Open(name.clone(), blocks.len))?;
@@ -449,11 +466,16 @@ impl Pass<'_, '_, '_> {
                 break;
             }
             let is_new = before.last().is_none_or(|(last, _)| *last < next);
-            let hashes = if is_new { Vec::new() } else { blocks.hashes(&indexes).map_err(failed("read", name))? };
+            let hashes = if is_new || has_arrived {
+                Vec::new()
+            } else {
+                blocks.hashes(&indexes).map_err(failed("read", name))?
+            };
             self.advance(0, indexes.len() as u64 * BLOCK_BYTES)?;
             for (at, index) in indexes.into_iter().enumerate() {
                 let sent = find(before, index);
-                if let Some(sent) = sent.filter(|sent| hashes.get(at) == Some(sent)) {
+                let is_there = |sent: &Hash| if has_arrived { *sent != UNKNOWN } else { hashes.get(at) == Some(sent) };
+                if let Some(sent) = sent.filter(is_there) {
                     after.push((index, sent));
                     continue;
                 }

@@ -7,12 +7,15 @@ use std::time::Duration;
 use stdx::Rng;
 
 use super::super::tests::{change, listing};
-use super::super::{Journal, Roots, Sender};
+use super::super::{Damage, Journal, Roots, Sender};
 use super::*;
 
 /// Run `test` with a source directory whose tree `data` has a connected standby, and with the path of that tree's copy.
 fn with_standby(test: impl FnOnce(&mut Sender, &Path, &Path)) {
-    let dir = testkit::TempDir::new("compare");
+    connect(&testkit::TempDir::new("compare"), test);
+}
+
+fn connect(dir: &testkit::TempDir, test: impl FnOnce(&mut Sender, &Path, &Path)) {
     let from = dir.path().join("from");
     fs::create_dir_all(from.join("data")).unwrap();
     fs::create_dir_all(from.join("outside")).unwrap();
@@ -33,16 +36,19 @@ fn round(sender: &mut Sender, from: &Path, settled: i64) {
     sender.commit(Duration::ZERO).unwrap();
 }
 
+fn damaged(sender: &Sender) -> Vec<String> {
+    sender.sent.damaged().iter().map(Damage::name).collect()
+}
+
 /// The repaired and the damaged files of a whole comparison in steps of `bytes`.
 fn compare_all(sender: &mut Sender, from: &Path, bytes: u64) -> (Vec<String>, Vec<String>) {
     let mut cursor = Cursor::new();
-    let (mut repaired, mut damaged) = (Vec::new(), Vec::new());
+    let mut repaired = Vec::new();
     loop {
         let compared = sender.compare(from, &mut cursor, bytes).unwrap();
         repaired.extend(compared.repaired);
-        damaged.extend(compared.damaged);
         if compared.is_complete {
-            return (repaired, damaged);
+            return (repaired, damaged(sender));
         }
     }
 }
@@ -105,7 +111,7 @@ fn fuzz_changes_between_the_steps_of_a_comparison_are_no_damage() {
                 round(sender, from, 0);
                 change(&from.join("data"), &from.join("outside"), &mut rng);
                 let compared = sender.compare(from, &mut cursor, 60_000).unwrap();
-                assert_eq!((compared.repaired, compared.damaged), (vec![], vec![]), "seed {seed}");
+                assert_eq!((compared.repaired, damaged(sender)), (vec![], vec![]), "seed {seed}");
                 if compared.is_complete {
                     cursor = Cursor::new();
                 }
@@ -114,19 +120,70 @@ fn fuzz_changes_between_the_steps_of_a_comparison_are_no_damage() {
     }
 }
 
+fn write_at(path: &Path, at: u64, bytes: &[u8]) {
+    File::options().write(true).open(path).unwrap().write_all_at(bytes, at).unwrap();
+}
+
+/// A failing disk leaves the change time as it was. Here the source learns the new one instead.
+fn rot(sender: &mut Sender, path: &Path) {
+    write_at(path, 0, b"rot");
+    let version = Version::of(&nix::sys::stat::stat(path).unwrap(), i64::MAX).unwrap();
+    let file = File::open(path).unwrap();
+    let blocks = Blocks { file: &file, len: file.metadata().unwrap().len(), block_bytes: 32 << 10 };
+    for known in sender.mirror.dirs.values_mut().filter_map(|entries| entries.get_mut(c"file")) {
+        let Kind::File(hashes) = &known.kind else { panic!("{known:?}") };
+        sender.sent.record(version, super::super::sent::digest(hashes, blocks));
+        known.version = Some(version);
+    }
+}
+
 #[test]
-fn damaged_source_is_named_and_does_not_overwrite_the_copy() {
-    with_standby(|sender, from, copy| {
-        let path = from.join("data/file");
-        fs::write(&path, "good").unwrap();
+fn damaged_source_is_named_and_never_overwrites_the_copy() {
+    let dir = testkit::TempDir::new("compare");
+    let good = [vec![1; 100_000], vec![0; 100_000], vec![2; 100]].concat();
+    let named = vec!["file".to_owned()];
+    let mut known = Vec::new();
+    connect(&dir, |sender, from, copy| {
+        fs::write(from.join("data/file"), &good).unwrap();
         round(sender, from, i64::MAX);
-        // A failing disk leaves the change time as it was. Here the model learns the new one instead.
-        fs::write(&path, "gold").unwrap();
-        let version = Version::of(&nix::sys::stat::stat(&path).unwrap(), i64::MAX);
-        for entries in sender.mirror.dirs.values_mut() {
-            entries.get_mut(c"file").into_iter().for_each(|known| known.version = version);
-        }
-        assert_eq!(compare_all(sender, from, 1 << 20), (vec![], vec!["file".to_owned()]));
+        rot(sender, &from.join("data/file"));
+        // The repair of another block must not take the damaged one along.
+        write_at(&copy.join("file"), 70_000, b"rot");
+        assert_eq!(compare_all(sender, from, 1 << 20), (named.clone(), named.clone()));
+        round(sender, from, i64::MAX);
+        assert!(fs::read(copy.join("file")).unwrap() == good);
+        known = sender.sent.damaged().to_vec();
+    });
+    connect(&dir, |sender, from, copy| {
+        sender.sent.adopt(known);
+        round(sender, from, i64::MAX);
+        assert!(fs::read(copy.join("file")).unwrap() == good);
+        assert_eq!(damaged(sender), named);
+
+        fs::remove_file(from.join("data/file")).unwrap();
+        round(sender, from, i64::MAX);
+        assert_eq!(damaged(sender), Vec::<String>::new());
+    });
+}
+
+#[test]
+fn new_connection_repairs_the_copy_and_a_planned_comparison_its_links() {
+    let dir = testkit::TempDir::new("compare");
+    let mut sent = Sent::default();
+    connect(&dir, |sender, from, copy| {
+        fs::write(from.join("data/file"), "good").unwrap();
+        std::os::unix::fs::symlink("file", from.join("data/link")).unwrap();
+        round(sender, from, i64::MAX);
+        fs::remove_file(copy.join("link")).unwrap();
+        std::os::unix::fs::symlink("fila", copy.join("link")).unwrap();
+        sender.resend_links();
+        round(sender, from, i64::MAX);
+        assert_eq!(fs::read_to_string(copy.join("link")).unwrap(), "good");
+        write_at(&copy.join("file"), 2, b"l");
+        sent = std::mem::take(&mut sender.sent);
+    });
+    connect(&dir, |sender, from, copy| {
+        sender.sent = sent;
         round(sender, from, i64::MAX);
         assert_eq!(fs::read_to_string(copy.join("file")).unwrap(), "good");
     });
