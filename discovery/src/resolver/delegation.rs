@@ -67,6 +67,16 @@ pub fn addresses(resolver: SocketAddr, name: &str) -> io::Result<BTreeSet<IpAddr
     Ok(of(TYPE::A)?.into_iter().chain(of(TYPE::AAAA)?).collect())
 }
 
+/// Whether a name has this TXT record, according to a recursive resolver.
+#[must_use]
+pub fn has_text(resolver: SocketAddr, name: &str, text: &str) -> bool {
+    let is_it = |record: &ResourceRecord<'_>| match &record.rdata {
+        RData::TXT(data) => String::try_from(data.clone()).is_ok_and(|value| value == text),
+        _ => false,
+    };
+    ask(resolver, name, TYPE::TXT, true, |packet| packet.answers.iter().any(is_it)).unwrap_or(false)
+}
+
 /// The name servers that the parent zone lists for a domain, with their addresses. A server of that zone is asked, because a resolver
 /// reports what the domain says about itself.
 ///

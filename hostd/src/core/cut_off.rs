@@ -35,7 +35,7 @@ pub(crate) enum Connection {
 pub(crate) struct Round {
     /// This host's public addresses.
     pub(crate) own: BTreeSet<IpAddr>,
-    /// The live addresses according to a name server that has a quorum.
+    /// The live addresses according to a name server that has a quorum, and has left this host out.
     pub(crate) listed: BTreeSet<IpAddr>,
     /// The addresses at which a ready router has left this host out.
     pub(crate) ready_without: BTreeSet<IpAddr>,

@@ -13,10 +13,10 @@ use std::time::Duration;
 use anyhow::Result;
 use api::entry::EntryStatus;
 use api::objects::chosen_domain;
-use discovery::core::dns::public::QUORUM_LABEL;
+use discovery::core::dns::public::left_out_label;
 use discovery::resolver::delegation;
 use os::signal::Shutdown;
-use rpc::Client;
+use rpc::{CallError, Client};
 use stdx::IntoTree as _;
 use store_client::StoreClient;
 use types::route::READY_WITHOUT_PATH;
@@ -77,8 +77,16 @@ fn tell_routers(config: &Config, is_withdrawn: bool) -> bool {
     let mut is_told = true;
     for socket in api::paths::sockets_here(&config.run_dir, api::router::SERVICE) {
         let told = Client::socket(&socket).timeout(Some(TIMEOUT)).call(&api::router::WITHDRAWAL, &[], &is_withdrawn);
-        // Any other error is that of a dead router's socket, or of an earlier version.
-        is_told &= !matches!(told, Err(rpc::CallError::Lost { .. }));
+        is_told &= match told {
+            Ok(()) => true,
+            // The socket of a dead router.
+            Err(CallError::Connect { source, .. }) => {
+                matches!(source.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound)
+            }
+            // An earlier version has no such endpoint.
+            Err(CallError::Refused(error)) => !error.retryable,
+            Err(_) => false,
+        };
     }
     is_told
 }
@@ -98,10 +106,16 @@ fn ask(config: &Config, store: &StoreClient) -> Result<Round> {
     let mut round = Round { own, ..Round::default() };
     std::thread::scope(|scope| {
         let asking = os::thread::scoped(scope, "cut-off", || ready_without(config, &direct, &name))?;
-        if let Some(served) = status.settings.domains.first() {
+        let served = &status.settings.domains;
+        if let Some((served, own)) = served.get(&domain).or(served.first()).zip(round.own.first()) {
             // No cache has a random name.
-            round.listed = resolve(&format!("{QUORUM_LABEL}{:x}.{served}", os::entropy::seed()));
-        } else if !domain.ends_with("localhost") {
+            let label = left_out_label(u32::try_from(os::entropy::seed() >> 32).unwrap_or(0), *own);
+            let name = format!("{label}.{served}");
+            if delegation::has_text(super::check::resolver(), &name, &label) {
+                round.listed = resolve(&name);
+            }
+        }
+        if !served.contains(&domain) && !domain.ends_with("localhost") {
             let is_new = |address: &IpAddr| !direct.contains(address) && !round.own.contains(address);
             let shared = Vec::from_iter(resolve(&name).into_iter().filter(is_new).take(ASKED_MAX));
             round.ready_without = ready_without(config, &shared, &name);

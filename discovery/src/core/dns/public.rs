@@ -5,7 +5,7 @@
 //! | `DOMAIN` | SOA, NS, and the live addresses |
 //! | `HOST.ns.DOMAIN` | the addresses of all name servers, live or not |
 //! | `_acme-challenge.NAME` | TXT, during a challenge |
-//! | `_quorum-ANYTHING.DOMAIN` | the live addresses, or SERVFAIL from a host without a quorum |
+//! | `_quorum-ANYTHING.DOMAIN` | the live addresses, and a TXT for an address that is left out; SERVFAIL from a host without a quorum |
 //! | any other name below `DOMAIN` | the live addresses |
 //!
 //! A resolver asks only the name servers whose addresses it has cached, also for the addresses of the others. With all of them under
@@ -23,7 +23,18 @@ use simple_dns::{CLASS, Label, Name, PacketFlag, QTYPE, RCODE, ResourceRecord, T
 use super::{BAD_VERSION_HIGH, Edns, Outcome, Query, Reply, Transport, address_record, header_only, read_query};
 
 /// The start of the names that only a host with a quorum answers. A host without one learns from them whether others have it.
-pub const QUORUM_LABEL: &str = "_quorum-";
+const QUORUM_LABEL: &str = "_quorum-";
+
+/// The label that asks whether a quorum has left out an address. If so, its TXT record repeats it, which no wildcard does.
+#[must_use]
+pub fn left_out_label(nonce: u32, address: IpAddr) -> String {
+    format!("{QUORUM_LABEL}{nonce:08x}{}", address.to_string().replace('.', "x").replace(':', "z"))
+}
+
+/// The address that such a label asks about.
+fn asked_address(label: &str) -> Option<IpAddr> {
+    label.strip_prefix(QUORUM_LABEL)?.get(8..)?.replace('x', ".").replace('z', ":").parse().ok()
+}
 
 /// The TTL of the name servers' own records, in seconds.
 const SERVERS_TTL_S: u32 = 300;
@@ -177,8 +188,11 @@ impl Zones {
                 .collect(),
             TYPE::TXT => {
                 let asked = text(&question.labels);
-                let values = self.texts.iter().filter(|(name, _)| *name == asked);
-                let values = values.filter_map(|(_, value)| Some(TXT::new().with_string(value).ok()?.into_owned()));
+                let label = text(&question.labels[..before]);
+                let is_left_out = asked_address(&label).is_some_and(|address| !self.live.contains(&address));
+                let values = self.texts.iter().filter(|(name, _)| *name == asked).map(|(_, value)| value);
+                let values = values.chain(is_left_out.then_some(&label));
+                let values = values.filter_map(|value| Some(TXT::new().with_string(value).ok()?.into_owned()));
                 values.map(|value| record(1, RData::TXT(value))).collect()
             }
             _ => Vec::new(),

@@ -45,6 +45,20 @@ fn ask(asked: &str, kind: impl Into<QTYPE>) -> String {
 }
 
 #[test]
+fn only_a_quorum_confirms_that_an_address_is_left_out() {
+    for (address, is_left_out) in
+        [("192.0.2.1", false), ("192.0.2.3", true), ("2001:db8::1", false), ("2001:db8:1:2:3:4:5:ffff", true)]
+    {
+        let label = left_out_label(7, address.parse().unwrap());
+        let asked = format!("{}.apps.example.com", label.to_uppercase());
+        assert_eq!(ask(&asked, TYPE::TXT), format!("NoError {}", if is_left_out { &label } else { "(SOA)" }));
+        let alone = Zones { lacks_quorum: true, ..zones() };
+        let bytes = answer(&alone, &query(&asked, TYPE::TXT.into()), Transport::Udp, false).unwrap();
+        assert_eq!(Packet::parse(&bytes).unwrap().rcode(), RCODE::ServerFailure);
+    }
+}
+
+#[test]
 fn names_in_the_domain_get_the_live_addresses_and_all_others_are_refused() {
     for (asked, kind, expected) in [
         ("Shop.APPS.example.com", TYPE::A, "NoError 192.0.2.1/5 192.0.2.2/5"),
