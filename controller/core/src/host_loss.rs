@@ -76,7 +76,7 @@ pub struct Part {
 pub enum PartKind {
     /// The jobs of a process type without a volume.
     Jobs {
-        /// Whether it takes requests, so that a second job avoids downtime.
+        /// Whether it takes requests and is scaled to one job, so that a second avoids downtime.
         is_service: bool,
     },
     /// A volume.

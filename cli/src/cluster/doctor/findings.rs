@@ -111,7 +111,9 @@ impl Finding {
     /// Whether this is a consequence of `other`.
     pub(super) fn follows_from(&self, other: &Finding) -> bool {
         let cause = self.condition.as_ref().and_then(|condition| condition.cause.as_ref());
-        cause.is_some() && cause == other.condition.as_ref().map(|condition| &condition.id)
+        cause.is_some()
+            && other.weight == Weight::Wrong
+            && cause == other.condition.as_ref().map(|condition| &condition.id)
     }
 }
 

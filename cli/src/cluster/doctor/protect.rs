@@ -7,6 +7,7 @@ use api::controller::{self as endpoints, DatastoreChange, NewScale, StandbySetti
 use rpc::Client;
 use serde::Serialize;
 use types::app::Map;
+use types::datastore::Kind;
 use types::host_loss::{HostLossReport, LossRemedy, RemedyAction};
 use types::units::format_size;
 use types::{ApiError, AppName, Code, Fault, ProcessType};
@@ -94,7 +95,7 @@ fn print_cost(items: &[Item]) {
         let change = match item.remedy.action {
             RemedyAction::Scale => "a second job".to_owned(),
             RemedyAction::Standby => format!("a standby that takes over within a loss of {MAX_LOSS_S} s"),
-            RemedyAction::Replicate => "the plan standard; it restarts".to_owned(),
+            RemedyAction::Replicate => "the plan standard, which can restart it".to_owned(),
         };
         rows.push(vec![
             item.app.to_string(),
@@ -134,13 +135,20 @@ fn apply(controller: &Client, item: &Item) -> Result<()> {
             let resources = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?;
             let found = resources.iter().find(|resource| resource.id.as_str() == name);
             let path = resource::path(found.ok_or_else(|| ApiError::not_found("resource", name))?);
-            let change = DatastoreChange::Set(Map::from([("plan".to_owned(), "standard".to_owned())]));
-            controller.call(&endpoints::DATASTORE_CHANGE, &path, &change)?;
             let is_over = |status: &endpoints::DatastoreStatus| {
                 let is_restarting = status.deployment.as_ref().is_some_and(|deployment| !deployment.status.is_final());
                 Ok(!is_restarting && status.view.is_settled())
             };
-            progress::follow(&follower, controller, &path, is_over).map(drop)
+            // Members keep the version that started them, and earlier ones cannot replicate these engines.
+            let view = controller.call(&endpoints::DATASTORE, &path, &())?.view;
+            let is_old =
+                view.wanted.kind != Kind::Postgres && view.members.values().any(|one| !one.report.is_measured());
+            let grow = DatastoreChange::Set(Map::from([("plan".to_owned(), "standard".to_owned())]));
+            for change in is_old.then_some(DatastoreChange::Restart).into_iter().chain([grow]) {
+                controller.call(&endpoints::DATASTORE_CHANGE, &path, &change)?;
+                progress::follow(&follower, controller, &path, is_over)?;
+            }
+            Ok(())
         }
     }
 }

@@ -5,7 +5,7 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use types::HostId;
-use types::datastore::{Kind, Status, View};
+use types::datastore::{Kind, Report, Status, View};
 use types::host_loss::RemedyAction;
 
 use super::{Cluster, Estimate, Part};
@@ -26,6 +26,7 @@ fn backup_loss_s(cluster: &Cluster, part: &Part, view: &View) -> Option<u64> {
     let report = view.primary().map(|primary| &primary.report);
     let is_archiving = report.is_some_and(|report| report.backup_error.is_none());
     match report.and_then(|report| report.backup_ms).max(part.saved_ms) {
+        None if report.is_some_and(Report::is_measured) => None,
         _ if is_archiving && view.wanted.kind.engine().has_log => Some(ARCHIVE_LOSS_S),
         Some(backup_ms) => Some(cluster.age_s(backup_ms)),
         // A member that an earlier version started does not report its backups.
@@ -41,6 +42,7 @@ fn drawback(view: &View, slot: u8) -> Option<String> {
     };
     let state = match report.status {
         _ if report.full => "has a full disk",
+        _ if report.damaged => "has damaged data",
         _ if view.is_ready(slot) => return None,
         Status::Building => "is copying the data",
         Status::Failed | Status::Broken => "has failed",
@@ -75,19 +77,18 @@ fn downtime(cluster: &Cluster, part: &Part, view: &View, host: &HostId) -> (Opti
         let causes = Vec::from_iter(left.iter().filter_map(|slot| drawback(view, *slot)));
         return (None, (!causes.is_empty()).then(|| causes.join(", ")));
     }
-    let backlog = |slot: &u8| Some((view.members.get(slot)?.report.backlog_s?, *slot));
-    match fit.iter().filter_map(backlog).max() {
-        None => (Some(part.recovery_s()), None),
-        Some((backlog_s, slot)) => (
-            Some(part.recovery_s() + u64::from(backlog_s)),
-            Some(format!("m{slot} needs about {backlog_s} s to apply its backlog")),
-        ),
-    }
+    let reports = fit.iter().filter_map(|slot| Some(&view.members.get(slot)?.report));
+    let Some(slowest) = reports.max_by_key(|report| report.backlog_s) else { return (None, None) };
+    let backlog_s = Some(slowest.backlog_s.unwrap_or(0)).filter(|seconds| *seconds != u32::MAX);
+    let cause = slowest.backlog_text().map(|time| format!("m{} needs {time}", slowest.id.seat));
+    (backlog_s.map(|seconds| part.recovery_s() + u64::from(seconds)), cause)
 }
 
 pub(super) fn estimate(cluster: &Cluster, part: &Part, view: &View, host: &HostId) -> Estimate {
     let wanted = &view.wanted;
-    let is_left = |slot: u8| wanted.seats.get(&slot).is_some_and(|slot| slot.host != *host);
+    let is_left = |slot: u8| {
+        wanted.seats.get(&slot).is_some_and(|slot| slot.host != *host && !cluster.absent.contains(&slot.host))
+    };
     let data_s = match &view.state {
         Some(state) if is_left(state.primary.seat) => Some(0),
         Some(state) if state.sync.is_some_and(|sync| is_left(sync.seat)) => {

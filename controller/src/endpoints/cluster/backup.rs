@@ -173,7 +173,10 @@ impl Walk<'_> {
         // A released client takes an object of an unknown kind for damage.
         let is_new = matches!(
             object,
-            BackupObject::TrustedProxies(_) | BackupObject::SignInHost(_) | BackupObject::Traces { .. }
+            BackupObject::TrustedProxies(_)
+                | BackupObject::SignInHost(_)
+                | BackupObject::Traces { .. }
+                | BackupObject::Standby { .. }
         );
         if is_new && self.call.number("format")? < Some(types::host::VISITORS_FORMAT.into()) {
             return Ok(());

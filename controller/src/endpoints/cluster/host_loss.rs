@@ -111,7 +111,7 @@ fn parts(
             let own = jobs.iter().filter(|job| job.process_type == *kind && job.release == app.release);
             let hosts = own.filter_map(|job| job.host_id.clone()).collect();
             let timeout_s = timeouts.get(app.id.as_str()).and_then(|own| own.of(kind)).or(timeout_s(CLUSTER));
-            let jobs = PartKind::Jobs { is_service: spec.service.is_some() };
+            let jobs = PartKind::Jobs { is_service: spec.service.is_some() && process.count == 1 };
             let memory_bytes = spec.resources.memory_bytes.unwrap_or(0);
             parts.push(Part { memory_bytes, ..Part::new(kind.to_string(), jobs, hosts, timeout_s) });
         }

@@ -7,7 +7,7 @@ use api::objects::{ACTIVE_DEPLOYMENTS, ARTIFACTS};
 use rpc_server::serve::{Call, LineWriter};
 use types::access::Role;
 use types::app::{Artifact, Map, Release};
-use types::datastore::{Action, Member, Report, Request, Source, Status, View};
+use types::datastore::{Action, Kind, Member, Report, Request, Source, Status, View};
 use types::{ApiError, Fault};
 
 use crate::changes::datastores::tool::{NO_RESULT, run};
@@ -187,8 +187,14 @@ fn check_members(controller: &Controller, view: &View, asked: &DatastoreChange) 
     if starts_replication {
         hosts::need_failover(&controller.store, "replication for this engine")?;
     }
-    let is_too_old =
-        |report: &Report| (is_new && !report.applies_settings) || (starts_replication && !report.can_replicate);
+    let sets_isolation =
+        matches!(asked, DatastoreChange::Set(settings) if settings.contains_key("innodb_snapshot_isolation"));
+    let grows_mysql = view.wanted.kind == Kind::Mysql && adds_members && view.wanted.members == 1;
+    let is_too_old = |report: &Report| {
+        (is_new && !report.applies_settings)
+            || (starts_replication && !report.can_replicate)
+            || ((sets_isolation || grows_mysql) && !report.is_measured())
+    };
     if view.members.values().any(|member| is_too_old(&member.report)) {
         let hint = format!("upgrade every host, then run `slipway {} restart`", view.wanted.kind.engine().command);
         return Err(datastores::not_now(view, "has members that an older version of Slipway started").hint(hint));

@@ -134,7 +134,14 @@ fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Fo
         let hosts = Vec::from_iter(full.filter_map(|(slot, _)| Some(wanted.seats.get(slot)?.host.as_str())));
         let evidence = format!("{title} is read-only, because the disk is nearly full on {}", hosts.join(", "));
         let next = "free disk space there, or delete data in a transaction that is declared READ WRITE";
-        return Some(found(Fault::DatastoreNoPrimary, Critical, evidence).next(next.to_owned()));
+        return Some(found(Fault::DatastoreNoPrimary, Critical, evidence).next(next.to_owned()).follows_loss_of(None));
+    }
+    if let Some((slot, _)) = view.members.iter().find(|(slot, member)| member.report.damaged && view.is_ready(**slot)) {
+        let host = wanted.seats.get(slot).map(|slot| slot.host.as_str()).unwrap_or_default();
+        let evidence = format!(
+            "m{slot} of {title} has damaged data on {host}; it is copied again when it has disk space, the other standby is ready, and the primary's backup works"
+        );
+        return Some(found(Fault::CopyDamaged, Warning, evidence).follows_loss_of(None));
     }
     let ready = wanted.seats.len() - unready.len();
     if ready >= usize::from(wanted.members) {

@@ -138,7 +138,13 @@ fn add_volume_elsewhere(seen: &Observation, app: &AppId, found: Found, report: &
             );
             report.add(found.next(next).follows_loss_of(Some(&standby.from)));
         }
-        None => report.add(found.follows_loss_of(seen.absent_host(|_| true))),
+        None => {
+            // The scheduler's reason names the volume's host.
+            let words =
+                || found.condition.evidence.split(|letter: char| letter.is_whitespace() || ",;:()".contains(letter));
+            let lost = seen.absent_host(|host| words().any(|word| word == host.as_str()));
+            report.add(found.follows_loss_of(lost));
+        }
     }
 }
 
