@@ -101,6 +101,11 @@ cargo xtask testbed VERB
                               previews (100) under one wildcard from Pebble; then N power cuts (50) under a visitor behind Unbound or BIND
   cut-offs [N] [--bind] [--seed S]
                               N times (20), a host loses the other hosts and keeps its visitors
+  busy-standby [SECONDS]      the lag of a standby of 10,000 files while its host is busy for so long (300), and the loss at a power cut
+  loss-states [N] [--only STATE,..] [--engines ENGINE,..] [--seed S]
+                              in N random bad states (60) of datastores, the estimate is compared with the loss of a host
+  damaged-syncs [N] [--engines ENGINE,..] [--seed S]
+                              N times (200) for each engine, a switchover to a member with a damaged file
   datastore-life [--only STEP,..] [--engines ENGINE,..]
                               the life of a datastore of each engine, from one host on, with the loss of its primary's host after each step
   replace-hosts               each of 3 hosts is destroyed and replaced under visitors of an app with Postgres, Redis, MariaDB and uploads
@@ -232,10 +237,13 @@ fn run() -> Result<()> {
         Some("overlay") => print!("{}", overlay::run(number(1, 7))),
         Some("encryption") => testbed::scenario::encryption::run(&args[1..]),
         Some("pg-faults") => return pg_faults(&args),
-        Some(verb @ ("engine-faults" | "standby-faults" | "entry-faults" | "cut-offs" | "replace-hosts")) => {
+        Some(
+            verb
+            @ ("engine-faults" | "standby-faults" | "entry-faults" | "busy-standby" | "cut-offs" | "replace-hosts"),
+        ) => {
             return failover(verb, &args);
         }
-        Some("datastore-life") => return datastore_life(&args),
+        Some(verb @ ("datastore-life" | "loss-states" | "damaged-syncs")) => return datastore_life(verb, &args),
         Some("first-url") => print!("{}", testbed::server::first_url::run()),
         Some("machine") => print!("{}", machine::run()),
         Some("shell") => look_around(),
@@ -329,6 +337,7 @@ fn failover(verb: &str, args: &[String]) -> Result<()> {
     let count = numbers.next().unwrap_or(match verb {
         "entry-faults" => 50,
         "cut-offs" => 20,
+        "busy-standby" => 300,
         _ => 100,
     });
     let disk_bytes = if verb == "standby-faults" { 7 << 30 } else { 3 << 30 };
@@ -345,6 +354,10 @@ fn failover(verb: &str, args: &[String]) -> Result<()> {
             volumes::deploy(&hosts.hosts[0], numbers.next().unwrap_or(1_000).try_into()?);
             print!("{}", volumes::latency(&hosts.hosts[0], 2, std::time::Duration::from_secs(30)));
             print!("{}", volumes::run(&mut hosts, count, &faults, seed(args)?));
+        }
+        "busy-standby" => {
+            volumes::deploy(&hosts.hosts[0], 10);
+            print!("{}", volumes::on_busy_host(&mut hosts, std::time::Duration::from_secs(count.try_into()?)));
         }
         "cut-offs" => {
             entry::deploy_site(&hosts.hosts[0]);
@@ -668,18 +681,29 @@ fn look_around() {
     let _ = command.status();
 }
 
-fn datastore_life(args: &[String]) -> Result<()> {
+fn datastore_life(verb: &str, args: &[String]) -> Result<()> {
     use testbed::scenario::failover::{self, conformance};
     use types::datastore::Kind;
 
     let engines = Kind::ALL.map(Kind::as_str);
     let engines = names_flag(args, "--engines", &engines)?.unwrap_or_else(|| engines.into());
-    let steps = names_flag(args, "--only", &conformance::STEPS)?.unwrap_or_else(|| conformance::STEPS.into());
+    let all: &[&str] = if verb == "loss-states" { &conformance::STATES } else { &conformance::STEPS };
+    let names = names_flag(args, "--only", all)?.unwrap_or_else(|| all.into());
+    let count = args.get(1).and_then(|text| text.parse().ok());
     let kinds = Vec::from_iter(engines.into_iter().filter_map(Kind::parse));
     let mut life = conformance::Life::begin(&kinds, failover::equipment(6 << 30, false));
     life.grow();
-    life.lose_primaries("grow");
-    steps.iter().for_each(|step| life.step(step));
+    match verb {
+        "loss-states" => life.random_states(count.unwrap_or(60), &names, seed(args)?),
+        "damaged-syncs" => {
+            life.damage_syncs(count.unwrap_or(200), seed(args)?);
+            return Ok(());
+        }
+        _ => {
+            life.lose_primaries("grow");
+            names.iter().for_each(|step| life.step(step));
+        }
+    }
     print!("{}", life.summary());
     Ok(())
 }

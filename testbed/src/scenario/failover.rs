@@ -9,6 +9,7 @@ use crate::http::Connection;
 use crate::scenario::pg::PATIENCE;
 use crate::{App, Cluster, Hosts};
 
+pub mod busy;
 pub mod conformance;
 pub mod engines;
 pub mod entry;

@@ -5,10 +5,13 @@ use std::fs;
 use std::path::Path;
 use std::slice::from_ref;
 
+use types::datastore::Kind;
+
 use self::project::Project;
 use self::unpack::Part;
 use self::users::Users;
 use super::disasters;
+use super::failover::conformance;
 use super::pg::{self, Database, PATIENCE};
 use super::previews::forge;
 use crate::cluster::Options;
@@ -151,6 +154,24 @@ pub fn open_data_directory(dir: &Path) {
     assert_eq!(host.inside("sh", &["-ec", clone, url.trim()]).ok(), "first");
     slipway(host, &["rollback", "v1"]);
     assert_eq!(host.get(APP).unwrap().body, "first");
+}
+
+/// Changes the plan of each datastore in the data directories in `dir`, in both directions and under writes.
+///
+/// # Panics
+/// If a change does not end, or anything is missing afterwards.
+pub fn change_plans(dir: &Path) {
+    let mut hosts = unpack::hosts(dir, Part::All);
+    let facts = Facts::read(dir);
+    if facts.is_some() {
+        mount_backups(&hosts, Some(&dir.join("scheduled.tar.xz")));
+    }
+    start(&mut hosts);
+    let check = || check_data(&hosts[0], facts.as_ref());
+    check();
+    for kind in Kind::ALL.into_iter().filter(|kind| facts.is_some() || *kind == Kind::Redis) {
+        conformance::change_plans(&hosts, APP, kind, check);
+    }
 }
 
 /// Restores the backup in `dir` into a new cluster, and imports the export.

@@ -55,3 +55,21 @@ fn cluster_restores_the_backup_and_imports_the_export_of_6c580d1d() {
 fn cluster_comes_back_from_the_scheduled_backups_of_6c580d1d() {
     released::open_scheduled_backups(&files("6c580d1d"));
 }
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_changes_the_plans_of_the_datastores_of_075d6b6() {
+    released::change_plans(&files("075d6b6"));
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_changes_the_plans_of_the_datastores_of_103bc085() {
+    released::change_plans(&files("103bc085"));
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_changes_the_plans_of_the_datastores_of_6c580d1d() {
+    released::change_plans(&files("6c580d1d"));
+}

@@ -1,6 +1,6 @@
 """Writes to every member of a datastore at once, and compares the acknowledgements with the data.
 
-usage: checker.py write|audit|names HISTORY ENGINE USER PASSWORD ADDRESS...
+usage: checker.py write|audit|names|overlap|large HISTORY ENGINE USER PASSWORD ADDRESS...
 
 An address with a port is that of a route, through which a reply may never come. A silent writer is then replaced.
 """
@@ -25,6 +25,8 @@ NO_RETRY = Retry(NoBackoff(), 0)
 PORTS = {"postgres": 5432, "redis": 6379, "mysql": 3306}
 ROUTE_SILENCE_S = 1
 ROUTE_WRITERS_MAX = 400
+# A third of the memory for keys of the plan `standard`.
+LARGE_VALUE_BYTES = (256 << 20) // 3
 
 VERB, HISTORY, ENGINE, USER, PASSWORD, *ADDRESSES = sys.argv[1:]
 
@@ -125,8 +127,22 @@ def audit() -> None:
     print(json.dumps(found))
 
 
+def overlap() -> None:
+    """Changes a row that another transaction has changed since this one read it."""
+    first, second = Store(ADDRESSES[0]).cursor, Store(ADDRESSES[0]).cursor
+    first.execute("begin")
+    first.execute("select v from wide where id = 1")
+    second.execute("update wide set v = 'second' where id = 1")
+    first.execute("update wide set v = 'first' where id = 1")
+    first.execute("commit")
+
+
 if VERB == "audit":
     audit()
+elif VERB == "large":
+    Store(ADDRESSES[0]).redis.set("large", b"x" * LARGE_VALUE_BYTES)
+elif VERB == "overlap":
+    overlap()
 elif VERB == "names":
     print(*Store(ADDRESSES[0]).names())
 else:

@@ -6,22 +6,37 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use types::datastore::Kind;
-use types::host_loss::LossCost;
+use types::host_loss::{AppLoss, LossCost};
 
 use super::recover;
 use crate::cluster::Options;
-use crate::scenario::pg::Database;
-use crate::{Hosts, say};
+use crate::scenario::pg::{Database, PATIENCE};
+use crate::{Cluster, Hosts, say};
 
+mod damage;
 mod ordinary;
+mod states;
 mod subject;
 
+pub use states::STATES;
 pub use subject::Subject;
 use subject::now_s;
 
 /// The steps after the growth to three hosts, in the order of a whole life.
-pub const STEPS: [&str; 10] =
-    ["restart", "switchover", "drain", "fork", "restore", "upgrade", "ordinary", "single", "large", "standard"];
+pub const STEPS: [&str; 12] = [
+    "restart",
+    "reboot",
+    "switchover",
+    "damage",
+    "drain",
+    "fork",
+    "restore",
+    "upgrade",
+    "ordinary",
+    "single",
+    "large",
+    "standard",
+];
 
 /// One loss of a primary's host.
 #[derive(Clone, Debug)]
@@ -39,6 +54,16 @@ impl Loss {
         self.downtime.zip(self.estimate.downtime_s).is_some_and(|(time, estimate_s)| exceeds(time, estimate_s))
             || self.estimate.data_s.is_some_and(|estimate_s| exceeds(self.lost, estimate_s))
     }
+}
+
+/// A host without power, with each datastore's estimate and downtime.
+#[derive(Debug)]
+struct Outage {
+    struck: usize,
+    /// A host that is still up.
+    other: usize,
+    estimates: Vec<AppLoss>,
+    downtimes: Vec<Option<Duration>>,
 }
 
 /// A cluster with one datastore of each of some engines.
@@ -59,7 +84,7 @@ impl Life {
         let hosts = Hosts::start_with(std::slice::from_ref(&options));
         let mut subjects = Vec::from_iter(kinds.iter().map(|kind| Subject::add(&hosts.hosts[0], *kind)));
         for subject in &mut subjects {
-            subject.start_writers(&hosts);
+            subject.start_writers(&hosts.hosts);
             subject.check(&hosts.hosts[0], false);
         }
         hosts.hosts[0].save_stack();
@@ -75,13 +100,12 @@ impl Life {
         let refused = host.slipway(&["doctor", "--protect"]);
         assert!(refused.code != 0 && refused.stderr.contains("nothing was changed"), "{refused}");
         for subject in &mut self.subjects {
-            subject.start_writers(&self.hosts);
+            subject.start_writers(&self.hosts.hosts);
             assert!(refused.stdout.contains(&subject.database.app), "{refused}");
             assert_eq!(subject.if_lost(host).cost.downtime_s, None);
         }
         let protected = host.slipway(&["doctor", "--protect", "--yes"]);
-        let stories = || String::from_iter(self.subjects.iter().map(|subject| subject.database.story(host)));
-        assert!(protected.code == 0, "{protected}\n{}", stories());
+        assert!(protected.code == 0, "{protected}\n{}", self.stories(0));
         say(&protected.stdout);
         self.check("grow");
         let host = &self.hosts.hosts[0];
@@ -102,6 +126,12 @@ impl Life {
         if step == "ordinary" {
             return self.ordinary_data();
         }
+        if step == "damage" {
+            return self.damage_syncs(1, 1);
+        }
+        if step == "reboot" {
+            self.reboot();
+        }
         if step == "drain" {
             let name = self.hosts.name(self.subjects[0].host_of(&self.hosts, 0));
             for verb in ["drain", "undrain"] {
@@ -111,7 +141,7 @@ impl Life {
         let host = &self.hosts.hosts[0];
         for subject in &mut self.subjects {
             match step {
-                "drain" => drop(subject.database.until(host, is_spread)),
+                "drain" | "reboot" => drop(subject.database.until(host, is_spread)),
                 "restart" | "switchover" | "upgrade" => drop(subject.run(host, &[step])),
                 "single" | "standard" | "large" => drop(subject.run(host, &["set", &format!("plan={step}")])),
                 "fork" => {
@@ -132,6 +162,16 @@ impl Life {
         }
         self.check(step);
         self.lose_primaries(step);
+    }
+
+    /// Stop and start the host of a primary, as for maintenance. No database may be copied.
+    fn reboot(&self) {
+        let copies = || Vec::from_iter(self.subjects.iter().map(|subject| subject.copies(&self.hosts)));
+        let before = copies();
+        let host = &self.hosts.hosts[self.subjects[0].host_of(&self.hosts, 0)];
+        let _ = host.slipway(&["host", "stop", "--drain"]).ok();
+        let _ = host.slipway(&["host", "start", "--wait"]).ok();
+        assert_eq!(copies(), before, "{}", self.stories(0));
     }
 
     /// Each engine's primary is lost while its standbys still apply the changes.
@@ -158,36 +198,52 @@ impl Life {
         }
     }
 
-    /// Cut the power of a host, wait for the failovers that "If lost" promises, and give it back. Returns the places of the
-    /// datastores whose primaries were there.
+    /// Lose a host and give it back. Returns the places of the datastores whose primaries were there.
     fn lose(&mut self, struck: usize, step: &str) -> Vec<usize> {
-        let other = (struck + 1) % self.hosts.hosts.len();
         let led =
             Vec::from_iter((0..self.subjects.len()).filter(|at| self.subjects[*at].host_of(&self.hosts, 0) == struck));
+        let outage = self.strike(struck);
+        assert!(outage.downtimes.iter().flatten().all(|time| *time < PATIENCE), "{}", self.stories(outage.other));
+        self.mend(outage, step, |at| led.contains(&at));
+        led
+    }
+
+    /// Read "If lost", cut the power of a host, and wait for the failovers that it has promised.
+    fn strike(&mut self, struck: usize) -> Outage {
+        let other = (struck + 1) % self.hosts.hosts.len();
         let estimates = Vec::from_iter(self.subjects.iter().map(|subject| subject.if_lost(&self.hosts.hosts[other])));
         let began_s = now_s();
         self.hosts.unplug(struck);
         let cut_s = now_s();
-        let mut downtimes = Vec::new();
-        for (subject, estimate) in self.subjects.iter().zip(&estimates) {
-            let waited =
-                || subject.await_write(&self.hosts.hosts[other], cut_s) + Duration::from_secs_f64(cut_s - began_s);
-            downtimes.push(estimate.cost.downtime_s.map(|_| waited()));
-        }
+        let wait = |subject: &Subject| {
+            subject.next_write(cut_s).map_or(PATIENCE, |time| time + Duration::from_secs_f64(cut_s - began_s))
+        };
+        let both = self.subjects.iter().zip(&estimates);
+        let downtimes = both.map(|(subject, estimate)| estimate.cost.downtime_s.map(|_| wait(subject))).collect();
+        Outage { struck, other, estimates, downtimes }
+    }
+
+    /// Give the host back, check the data, and record the losses of the datastores that count.
+    fn mend(&mut self, outage: Outage, step: &str, counts: impl Fn(usize) -> bool) {
+        let Outage { struck, other, estimates, downtimes } = outage;
         recover(&mut self.hosts, &[struck]);
         for (at, (subject, estimate)) in self.subjects.iter_mut().zip(estimates).enumerate() {
-            let lost = subject.check(&self.hosts.hosts[other], downtimes[at].is_some());
+            let lost = subject.check(&self.hosts.hosts[other], estimate.cost.data_s != Some(0));
             let loss = Loss { estimate: estimate.cost, downtime: downtimes[at], lost };
-            if led.contains(&at) {
-                let engine = subject.kind.as_str();
+            if counts(at) {
+                let (engine, summary) = (subject.kind.as_str(), estimate.summary);
+                let verdict = if loss.is_beyond_estimate() { "; BEYOND the estimate" } else { "" };
                 say(&format!(
-                    "{step}: {engine}: \"{}\"; down for {:.1?}, lost {lost:.2?}",
-                    estimate.summary, loss.downtime
+                    "{step}: {engine}: \"{summary}\"; down for {:.1?}, lost {lost:.2?}{verdict}",
+                    loss.downtime
                 ));
                 self.losses.push(loss);
             }
         }
-        led
+    }
+
+    fn stories(&self, host: usize) -> String {
+        self.subjects.iter().map(|subject| subject.database.story(&self.hosts.hosts[host])).collect()
     }
 
     /// The figures of all losses so far.
@@ -195,12 +251,29 @@ impl Life {
     pub fn summary(&self) -> String {
         let downtimes = Vec::from_iter(self.losses.iter().filter_map(|loss| loss.downtime));
         format!(
-            "{} losses of a primary, of which {} had a failover: {}; {} were beyond twice their estimate\n",
+            "{} estimates, of which {} promised a time: {}; {} were beyond twice their estimate\n",
             self.losses.len(),
             downtimes.len(),
             super::spread(&downtimes),
             self.losses.iter().filter(|loss| loss.is_beyond_estimate()).count()
         )
+    }
+}
+
+/// Change the plan of an existing datastore in both directions, under writes. `check_data` reads its earlier data from each new primary.
+pub fn change_plans(hosts: &[Cluster], app: &str, kind: Kind, check_data: impl Fn()) {
+    let host = &hosts[0];
+    let mut subject = Subject::of(host, app, kind);
+    subject.start_writers(hosts);
+    let plans = if subject.settled(host).wanted.members == 1 { ["standard", "single"] } else { ["single", "standard"] };
+    for plan in plans {
+        subject.check(host, false);
+        subject.run(host, &["set", &format!("plan={plan}")]);
+        if plan == "standard" {
+            subject.run(host, &["switchover"]);
+        }
+        subject.check(host, false);
+        check_data();
     }
 }
 

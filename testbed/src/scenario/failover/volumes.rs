@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::standbys::StandbyStatus;
 use stdx::{Instant, Rng};
 
+use super::busy::Busy;
 use super::{REQUEST_TIMEOUT, await_page, recover, spread};
 use crate::cluster::{HTTP_PORT, Journal};
 use crate::http::Connection;
@@ -238,4 +239,43 @@ pub fn latency(host: &Cluster, rounds: usize, each: Duration) -> String {
         format!("{} writes, median {median:.1} ms, p99 {p99:.1} ms, longest {longest:.0} ms", all.len())
     });
     format!("without a standby: {without}\nwith a standby: {with}\nlag: {}\nthe standby {state}\n", spread(&lags))
+}
+
+/// Keep the volume's host busy for a time, under writes and with 10,000 more files, and then cut its power. Returns the figures.
+///
+/// # Panics
+/// If the standby does not take over.
+pub fn on_busy_host(hosts: &mut Hosts, time: Duration) -> String {
+    let fill = "mkdir /data/many; cd /data/many; for d in $(seq 100); do mkdir $d; for f in $(seq 100); do echo $f >$d/$f; done; done";
+    let _ = hosts.hosts[0].slipway(&["--app", "notes", "run", "--volume", "data:/data", "--", "sh", "-ec", fill]).ok();
+    let _ = volume(&hosts.hosts[0], &["standby", "data", "--max-loss", "1m"]).ok();
+    let standby = protected(&hosts.hosts[0]).standby;
+    let [source, target] = [&standby.from, standby.to.as_ref().unwrap()].map(|host| hosts.place(host.as_str()));
+    let writer = Writer::start(&hosts.hosts[source]);
+    let busy = Busy::start(&hosts.hosts[source], 16);
+    let until = os::clock::now().after(time);
+    let mut reports = Vec::new();
+    while os::clock::now() < until {
+        os::clock::pause(Duration::from_secs(1));
+        reports.extend(storage(&hosts.hosts[target]).and_then(|mut found| Some(found.standbys.pop()?.report)));
+    }
+    let struck = os::clock::now();
+    hosts.unplug(source);
+    drop(busy);
+    let (last, outage) = last_note(&hosts.hosts[target], struck);
+    let written = writer.stop();
+    let newest = written.last().unwrap();
+    let lost = written.iter().find(|one| one.number > last).map(|first| newest.acknowledged.since(first.acknowledged));
+    check(&hosts.hosts[target]);
+    let lags = Vec::from_iter(reports.iter().filter_map(|report| report.lag_ms).map(Duration::from_millis));
+    format!(
+        "{} writes, the last {:.1?} before the cut; lag in {} of {} samples: {}; longest pause {} ms; served after {outage:.1?}, lost {:.1?}\n",
+        written.len(),
+        struck.since(newest.acknowledged),
+        lags.len(),
+        reports.len(),
+        spread(&lags),
+        reports.iter().map(|report| report.frozen_ms).max().unwrap_or(0),
+        lost.unwrap_or_default()
+    )
 }

@@ -5,9 +5,6 @@ use types::datastore::Kind;
 use super::Subject;
 use crate::Cluster;
 
-/// A third of the memory for keys of the plan `standard`.
-const LARGE_VALUE_BYTES: usize = (256 << 20) / 3;
-
 /// The first statements create the tables. The others are those of a bad day, which a failover follows at once.
 const MYSQL: [&str; 2] = [
     "drop table if exists notes, seen, legacy, wide; \
@@ -43,6 +40,7 @@ pub(super) fn prepare(subject: &Subject, host: &Cluster) {
             testkit::wait_until("the conversion", crate::scenario::pg::PATIENCE, || {
                 (engine() == "InnoDB").then_some(())
             });
+            subject.act(host, "overlap");
             &["without a primary key, such as app.notes", "not InnoDB, such as app.legacy"][..]
         }
         Kind::Redis => &[],
@@ -59,14 +57,27 @@ pub(super) fn change(subject: &Subject, host: &Cluster) {
         Kind::Postgres => drop(subject.send(host, POSTGRES[1])),
         Kind::Mysql => drop(subject.send(host, MYSQL[1])),
         Kind::Redis => {
-            let reply =
-                subject.run_with_input(host, &["cli", "--", "-x", "set", "large"], &vec![b'x'; LARGE_VALUE_BYTES]);
-            assert_eq!(reply.trim(), "OK");
+            subject.act(host, "large");
             // Redis may lose its last second.
             subject.await_write(host, super::subject::now_s() + 1.0);
         }
     }
     assert_eq!(generation(), before, "{}", subject.database.story(host));
+}
+
+/// Write so much in long statements that the standbys fall behind.
+pub(super) fn flood(subject: &Subject, host: &Cluster) {
+    let statements = match subject.kind {
+        Kind::Postgres => {
+            "create table wide as select a, md5(a::text) b from generate_series(1, 1000000) a; create index on wide (b);"
+        }
+        Kind::Mysql => {
+            "create table wide (id int primary key, v varchar(200)); insert into wide select seq, md5(seq) from seq_1_to_500000; \
+             alter table wide add index (v), algorithm = copy;"
+        }
+        Kind::Redis => return change(subject, host),
+    };
+    subject.send(host, statements);
 }
 
 /// A summary of that data, which a failover must not change.
@@ -86,8 +97,8 @@ pub(super) fn remove(subject: &Subject, host: &Cluster) {
     subject.send(
         host,
         match subject.kind {
-            Kind::Postgres => "drop table notes;",
-            Kind::Mysql => "drop table notes, wide;",
+            Kind::Postgres => "drop table if exists notes, wide;",
+            Kind::Mysql => "drop table if exists notes, wide;",
             Kind::Redis => "del large",
         },
     );

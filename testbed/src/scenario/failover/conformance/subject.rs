@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use types::datastore::{Kind, View};
+use types::datastore::{Kind, MemberSlot, View};
 use types::host_loss::AppLoss;
 
 use crate::scenario::pg::{Database, PATIENCE, beside};
@@ -57,10 +57,15 @@ impl Subject {
         let app = format!("shop-{}", kind.engine().command);
         let _ = host.slipway(&["create", &app, "--no-remote"]).ok();
         let _ = host.slipway(&["--app", &app, "resource", "add", kind.as_str()]).ok();
-        let database = Database::of(host, &app, &format!("{}_URL", kind.engine().variable_prefix));
+        Subject::of(host, &app, kind)
+    }
+
+    /// Give an app's datastore a table for the writes, and a route.
+    pub(super) fn of(host: &Cluster, app: &str, kind: Kind) -> Subject {
+        let database = Database::of(host, app, &format!("{}_URL", kind.engine().variable_prefix));
         let place = Kind::ALL.iter().position(|other| *other == kind).unwrap();
         let port = FIRST_PORT + u16::try_from(place).unwrap();
-        let history = host.path(&format!("{app}.history"));
+        let history = host.path(&format!("{app}-{place}.history"));
         std::fs::write(&history, "").unwrap();
         let subject = Subject { kind, database, port, history, writers: Vec::new(), forgiven: BTreeSet::new() };
         if kind != Kind::Redis {
@@ -73,7 +78,7 @@ impl Subject {
         subject
     }
 
-    fn command(&self, host: &Cluster, args: &[&str]) -> Command {
+    pub(super) fn command(&self, host: &Cluster, args: &[&str]) -> Command {
         let mut command = host.command(&host.binary());
         command
             .args(["--app", &self.database.app, self.kind.engine().command, "--resource", &self.database.id])
@@ -98,13 +103,8 @@ impl Subject {
             Kind::Redis => &["cli"],
             Kind::Mysql => &["console", "--", "-N"],
         };
-        let output = self.run_with_input(host, console, input.as_bytes());
+        let output = self.checked(host, shell::run_with_input(&mut self.command(host, console), input.as_bytes()));
         Vec::from_iter(output.split_whitespace()).join(" ")
-    }
-
-    /// Run its engine's command with this input.
-    pub fn run_with_input(&self, host: &Cluster, args: &[&str], input: &[u8]) -> String {
-        self.checked(host, shell::run_with_input(&mut self.command(host, args), input))
     }
 
     /// Wait until it has all of its members.
@@ -136,10 +136,26 @@ impl Subject {
         command
     }
 
+    /// Run a verb of the checker through the route, as an app would. It must succeed.
+    pub(super) fn act(&self, host: &Cluster, verb: &str) {
+        let mut command = self.checker(host, verb, &self.database, &format!("127.0.0.1:{}", self.port));
+        self.checked(host, shell::run(&mut command));
+    }
+
+    /// Each slot with the inode of its copy, which a new copy replaces.
+    pub(super) fn copies(&self, hosts: &Hosts) -> Vec<(u8, String)> {
+        let inode = |(number, slot): (u8, MemberSlot)| {
+            let host = &hosts.hosts[hosts.place(slot.host.as_str())];
+            let copy = format!("{}/current", self.database.volume(host, number));
+            (number, host.inside("stat", &["-c", "%i %w", &copy]).ok())
+        };
+        self.settled(&hosts.hosts[0]).wanted.seats.into_iter().map(inode).collect()
+    }
+
     /// Have a writer beside each host.
-    pub(super) fn start_writers(&mut self, hosts: &Hosts) {
+    pub(super) fn start_writers(&mut self, hosts: &[Cluster]) {
         let address = format!("127.0.0.1:{}", self.port);
-        for host in &hosts.hosts[self.writers.len()..] {
+        for host in &hosts[self.writers.len()..] {
             self.writers
                 .push(self.checker(host, "write", &self.database, &address).stdin(Stdio::piped()).spawn().unwrap());
         }
@@ -165,13 +181,16 @@ impl Subject {
         text.split_inclusive('\n').filter_map(parse).collect()
     }
 
-    /// Wait until a write that was sent after `since_s` is acknowledged. Returns the time until then.
-    pub(super) fn await_write(&self, host: &Cluster, since_s: f64) -> Duration {
-        let first = || self.writes().into_iter().find(|write| write.sent_s > since_s);
-        let first = testkit::wait_for(2 * PATIENCE, first);
-        let first =
-            first.unwrap_or_else(|| panic!("{} takes no writes\n{}", self.database.app, self.database.story(host)));
-        Duration::from_secs_f64(first.acknowledged_s - since_s)
+    /// Wait until a write that was sent after `since_s` is acknowledged. Returns the time until then, if it happens.
+    pub(super) fn next_write(&self, since_s: f64) -> Option<Duration> {
+        let first = testkit::wait_for(PATIENCE, || self.writes().into_iter().find(|write| write.sent_s > since_s))?;
+        Some(Duration::from_secs_f64(first.acknowledged_s - since_s))
+    }
+
+    /// The same, which must happen.
+    pub(super) fn await_write(&self, host: &Cluster, since_s: f64) {
+        let is_written = self.next_write(since_s).is_some();
+        assert!(is_written, "{} takes no writes\n{}", self.database.app, self.database.story(host));
     }
 
     fn names(&self, host: &Cluster, database: &Database, address: &str) -> Option<BTreeSet<String>> {
