@@ -14,6 +14,11 @@ use crate::support::term;
 /// How long it is followed while nothing changes and no copy is being made.
 const STALL_MAX: Duration = Duration::from_secs(180);
 
+/// The same while a host gets the programs of a member, which it may have to build.
+const START_MAX: Duration = Duration::from_mins(20);
+
+const STARTING: &str = "waits for its host to fetch and start its programs";
+
 pub(super) fn word(value: impl std::fmt::Debug) -> String {
     format!("{value:?}").to_lowercase()
 }
@@ -23,7 +28,7 @@ fn unchecked(report: &Report) -> Option<String> {
 }
 
 /// Slot, host, role, status and problems of each member.
-pub(super) fn members(view: &View) -> Vec<Vec<String>> {
+pub(super) fn members(DatastoreStatus { view, starting, .. }: &DatastoreStatus) -> Vec<Vec<String>> {
     let state = view.state.clone().unwrap_or_default();
     let row = |(number, seat): (&u8, &types::datastore::MemberSlot)| {
         let report = view.members.get(number).map(|member| &member.report);
@@ -37,6 +42,7 @@ pub(super) fn members(view: &View) -> Vec<Vec<String>> {
         let notes = [
             seat.leaving.then_some("leaving"),
             report.filter(|report| report.full).map(|_| "disk nearly full"),
+            starting.contains(number).then_some(STARTING),
             trouble,
             report.filter(|report| report.damaged).map(|_| "has found damage in its data"),
             unchecked.as_deref(),
@@ -72,7 +78,7 @@ pub(crate) fn follow(
     loop {
         let (status, now) = (follower.poll(|| controller.call(&endpoints::DATASTORE, path, &()))?, os::clock::now());
         let (view, took) = (&status.view, now.since(start));
-        let line = Vec::from_iter(members(view).iter().map(|row| {
+        let line = Vec::from_iter(members(&status).iter().map(|row| {
             format!("{} {}", row[0], row[if row[3] == "following" || row[3] == "serving" { 2 } else { 3 }])
         }))
         .join(", ");
@@ -84,11 +90,13 @@ pub(crate) fn follow(
             }
             return Ok(status);
         }
-        let check = view.awaited_check().map(|id| format!("; m{} checks its data", id.seat)).unwrap_or_default();
-        term::passing(&format!("       {line}{check}"), took);
+        let check = view.awaited_check().map(|id| format!("; m{} checks its data", id.seat));
+        let start = status.starting.first().map(|slot| format!("; m{slot} {STARTING}"));
+        let patience = if start.is_some() { START_MAX } else { STALL_MAX };
+        term::passing(&format!("       {line}{}", check.or(start).unwrap_or_default()), took);
         if line != last.0 || view.is_working() {
             last = (line, now);
-        } else if now.since(last.1) > STALL_MAX {
+        } else if now.since(last.1) > patience {
             let line =
                 if view.is_applying() { format!("{line}; the primary has not applied its settings") } else { line };
             bail!(

@@ -98,7 +98,8 @@ impl Chosen<'_> {
     }
 
     pub(super) fn describe(&self) -> Result<()> {
-        let view = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?.view;
+        let status = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?;
+        let view = &status.view;
         let (wanted, state) = (&view.wanted, view.state.clone().unwrap_or_default());
         let how = match (view.is_settled(), view.serving()) {
             _ if wanted.asleep => "sleeps with its preview",
@@ -135,7 +136,7 @@ impl Chosen<'_> {
         }
         facts.iter().for_each(|row| term::out(&format!("{:<18} {}", row[0], os::text::plain(&row[1]))));
         term::out("");
-        term::table(&["MEMBER", "HOST", "ROLE", "STATUS", "NOTES"], &members(&view));
+        term::table(&["MEMBER", "HOST", "ROLE", "STATUS", "NOTES"], &members(&status));
         Ok(())
     }
 }

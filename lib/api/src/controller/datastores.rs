@@ -117,6 +117,9 @@ pub struct DatastoreStatus {
     pub artifacts: Vec<ArtifactId>,
     /// Its latest rolling restart.
     pub deployment: Option<Deployment>,
+    /// The slots that have no member yet, because their hosts are still fetching or starting their programs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub starting: Vec<u8>,
 }
 
 /// An operation on a datastore. The response does not wait for it to finish.
