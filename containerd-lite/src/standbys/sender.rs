@@ -8,6 +8,7 @@ use std::time::Duration;
 use host_api::cell::VOLUMES;
 use host_api::host::MOVE;
 use host_api::standbys::{STANDBY_RECEIVE, Standby, StandbyReport};
+use host_types::cell::VolumeHome;
 use host_types::{ApiError, Code, Fault, HostId};
 use rpc::endpoint::{Endpoint, Raw};
 use rpc::{CallError, Client};
@@ -168,6 +169,7 @@ impl Sender {
             compared_ms: state.findings.as_ref().map(|findings| findings.began.unix_millis()),
             repaired_files: state.repaired_files,
             damaged: state.damaged.clone(),
+            is_missing: state.failure.as_ref().is_some_and(|error| error.fault() == Fault::VolumeMissing),
         }
     }
 
@@ -229,6 +231,13 @@ impl Sender {
             } else {
                 (2 * delay).min(RETRY_MAX)
             };
+            // Only at the second time, since a restore or a rename replaces a directory.
+            if error.fault() == Fault::VolumeMissing
+                && self.report().is_missing
+                && let Err(error) = self.record_missing(agent)
+            {
+                log::warn!(volume = self.record.name(), error:% = error; "a lost directory was not recorded; retrying");
+            }
             self.change(|state| {
                 if state.failure.as_ref() != Some(&error) && !state.has_ended {
                     log::warn!(app:% = self.record.app, volume = self.record.name(), error:% = error; "the standby does not advance; retrying");
@@ -373,6 +382,21 @@ impl Sender {
         let others = agent.shared.standbys.senders().into_iter().filter(|other| other.record.id != self.record.id);
         let used: u64 = others.map(|other| lock(&other.state).memory_bytes).sum();
         (agent.shared.record.capacity.memory_bytes / MOVE_MEMORY_SHARE).saturating_sub(used)
+    }
+
+    /// Record the volumes that have lost their directories under running jobs, which allows a promotion. The start of a job does the same.
+    fn record_missing(&self, agent: &Agent) -> Result<(), ApiError> {
+        let tools = &agent.shared.tools;
+        for volume in self.record.volumes.iter().filter(|volume| !tools.volumes.path(volume).is_dir()) {
+            let is_lost = |home: &VolumeHome| !home.missing && !home.blank && !home.unwanted && home.held.is_none();
+            let row = VOLUMES.get(&tools.store, &[volume.as_str()])?;
+            if let Some(row) = row.filter(|row| row.value.host == self.record.from && is_lost(&row.value))
+                && !users_of(agent, std::slice::from_ref(volume))?.is_empty()
+            {
+                volumes::homes::replace(&tools.store, &row, &VolumeHome { missing: true, ..row.value.clone() })?;
+            }
+        }
+        Ok(())
     }
 
     /// Fail if the present state must not become the copy.

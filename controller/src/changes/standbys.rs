@@ -165,7 +165,11 @@ pub(crate) fn follow(store: &StoreClient, mut change: Change, moved: &VolumeMove
         let mut standby =
             Standby { from: moved.to.clone(), epoch: row.value.epoch + 1, problem: None, ..row.value.clone() };
         if standby.to.as_ref() == Some(&moved.to) {
-            standby.to = (moved.promoted_copy_ms.is_none() && !moved.for_drain).then(|| moved.from.clone());
+            // A volume is often moved because its host's disk is full.
+            let takes_copy = moved.promoted_copy_ms.is_none()
+                && !moved.for_drain
+                && crate::records::cluster::hosts::fittest(store)?.contains(&moved.from);
+            standby.to = takes_copy.then(|| moved.from.clone());
         }
         if let Some(copy_ms) = moved.promoted_copy_ms {
             standby.promoted =

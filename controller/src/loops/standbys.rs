@@ -130,18 +130,18 @@ pub(crate) fn promote(controller: &Controller) {
                 grace: Duration::from_secs(timeout_s.into()).saturating_sub(LEASE_TTL),
             };
             if next(&observed) == Step::Promote {
-                outcome = outcome.and(promote_one(controller, row, since));
+                outcome = outcome.and(promote_one(controller, row, since.of(standby.from.as_str())));
             }
         }
         outcome
     });
 }
 
-fn promote_one(controller: &Controller, row: &Row<Standby>, since: &mut Since) -> Result<(), ApiError> {
+fn promote_one(controller: &Controller, row: &Row<Standby>, fenced_since: Duration) -> Result<(), ApiError> {
     let standby = &row.value;
     let accepted = Duration::from_secs(standby.max_loss_s.unwrap_or(0).into());
     let problem = match standbys::age(controller, standby) {
-        Ok(age) => match loss(age, since.of(standby.from.as_str())) {
+        Ok(age) => match loss(age, fenced_since) {
             lost if lost <= accepted => match standbys::promote(controller, By::Platform, row, age) {
                 Err(error) if !error.retryable => error.message,
                 _ => return Ok(()),
@@ -158,7 +158,7 @@ fn promote_one(controller: &Controller, row: &Row<Standby>, since: &mut Since) -
     )
 }
 
-/// Give each standby a host, the current volumes of its jobs, and their layers.
+/// Give each standby a host, the current volumes of its jobs, and their layers. Promote one whose source has lost a directory.
 pub(crate) fn tend(controller: &Controller) {
     let store = &controller.store;
     let mut first = 0;
@@ -182,7 +182,13 @@ pub(crate) fn tend(controller: &Controller) {
                 outcome = outcome.and(place(controller, row));
             }
             if (at + rows.len() - first) % rows.len() < TENDED_MAX {
-                outcome = outcome.and(regroup(controller, row, rows, &observed));
+                let is_automatic = standby.max_loss_s.is_some() && (source, target) == (Source::Up, Target::Up);
+                outcome = outcome.and(if is_automatic && standbys::has_lost_directory(store, standby)? {
+                    // Its jobs may still be writing to the directory's files.
+                    promote_one(controller, row, Duration::ZERO)
+                } else {
+                    regroup(controller, row, rows, &observed)
+                });
             }
         }
         outcome

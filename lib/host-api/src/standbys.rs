@@ -110,6 +110,9 @@ pub struct StandbyReport {
     /// From the source: some of its own files whose contents have changed although nothing wrote to them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<String>,
+    /// From the source: whether it has lost the directory of one of the volumes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_missing: bool,
 }
 
 /// A standby with the state of its copy.

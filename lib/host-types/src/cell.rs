@@ -502,8 +502,8 @@ impl VolumeHome {
 #[must_use]
 pub fn lost_volume_message(name: &str, fate: &str) -> String {
     alloc::format!(
-        "volume {name} {fate}; `slipway volume restore {name} --from-backup` restores it, and `slipway volume \
-         decommission {name}` replaces it with an empty one; with a standby, run `slipway volume promote {name}`"
+        "volume {name} {fate}; with a standby, run `slipway volume promote {name}`; otherwise `slipway volume restore \
+         {name} --from-backup` restores it, and `slipway volume decommission {name}` replaces it with an empty one"
     )
 }
 

@@ -153,6 +153,32 @@ fn cluster_promotes_a_standby_volume_when_its_host_loses_power() {
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
+fn cluster_volume_outlives_the_loss_of_either_of_its_directories() {
+    let hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
+    let host = &hosts.hosts[0];
+    volumes::deploy(host, 5);
+    let _ = volumes::volume(host, &["standby", "data", "--max-loss", "1m"]).ok();
+    let standby = volumes::protected(host).standby;
+    let [source, target] =
+        [&standby.from, standby.to.as_ref().unwrap()].map(|id| &hosts.hosts[hosts.place(id.as_str())]);
+    let volume = &standby.volumes[0];
+    let original = format!("{}/volumes/{volume}", source.data().display());
+    let copy = format!("{}/volumes/.standby/copies/{}/copy/{volume}", target.data().display(), standby.id);
+    let names = source.inside("ls", &["-R", &original]).ok().replace(&original, "");
+
+    let _ = target.inside("rm", &["-r", &copy]).ok();
+    let is_whole = || target.inside("ls", &["-R", &copy]).stdout.replace(&copy, "") == names;
+    wait_until("a new copy", PATIENCE, || is_whole().then_some(()));
+    let _ = volumes::protected(host);
+
+    let _ = source.inside("rm", &["-r", &original]).ok();
+    await_output(host, "--app notes volume", &["by a promotion"]);
+    let _ = volumes::last_note(host, os::clock::now());
+    volumes::check(host);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_tells_of_a_standby_that_is_behind_or_waits_and_survives_two_faults() {
     let mut hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
     volumes::deploy(&hosts.hosts[0], 5);

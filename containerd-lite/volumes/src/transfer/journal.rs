@@ -158,8 +158,10 @@ impl Journal {
             cut,
             last_pass: cut.map_or(0, |cut| cut.last_pass),
             pass: None,
+            trees: Vec::new(),
         };
         self.recover(cut, &mut receiver.copy)?;
+        receiver.list_trees()?;
         serve(wire, &dir, host, &mut |op, data| receiver.take(op, data, &dir))
     }
 }
@@ -177,6 +179,8 @@ struct Receiver<'a> {
     /// The number of the last pass that has a file, and that file while it is open.
     last_pass: u64,
     pass: Option<BufWriter<File>>,
+    /// The directories of the volumes after the last commit.
+    trees: Vec<PathBuf>,
 }
 
 impl Receiver<'_> {
@@ -209,8 +213,19 @@ impl Receiver<'_> {
         self.pass.take().map_or(Ok(()), |mut out| out.flush()).map_err(failed("write", NAME))
     }
 
+    fn list_trees(&mut self) -> Result<(), TransferError> {
+        let list = |entries: fs::ReadDir| entries.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>();
+        self.trees = fs::read_dir(self.journal.copy_dir()).and_then(list).map_err(failed("list", NAME))?;
+        Ok(())
+    }
+
     fn commit(&mut self, time: WallTime, dir: &Path) -> Result<(), TransferError> {
         self.end_pass()?;
+        // A pass would create the directory again, with the latest changes alone. A new connection sends all of it.
+        if self.cut.is_some() && self.trees.iter().any(|tree| !tree.exists()) {
+            self.journal.invalidate()?;
+            return Err(failed("find the copy of", c"a volume")(io::Error::from(io::ErrorKind::NotFound)));
+        }
         match self.cut {
             None => self.copy.apply(Op::Sync, &[], dir)?,
             // A power cut may take the new time back, which errs on the safe side.
@@ -228,7 +243,8 @@ impl Receiver<'_> {
         let cut = Cut { epoch: self.epoch, last_pass: self.last_pass, is_installed: false };
         self.journal.write_cut(cut, time)?;
         self.cut = Some(cut);
-        self.journal.recover(self.cut, &mut self.copy)
+        self.journal.recover(self.cut, &mut self.copy)?;
+        self.list_trees()
     }
 }
 

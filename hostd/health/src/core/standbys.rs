@@ -34,6 +34,12 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
                 );
                 report.add(found(Fault::VolumeElsewhere, Critical, evidence).next(next));
             }
+        } else if status.report.is_missing {
+            let evidence = format!("volume {name} of {app} has lost its directory on {}", standby.from);
+            let next = format!(
+                "`slipway volume promote {name} --app {app}` starts its jobs on the standby, and first says how old that is"
+            );
+            report.add(found(Fault::VolumeMissing, Critical, evidence).next(next).hold(0));
         } else if let Some(file) = status.report.damaged.first() {
             let evidence =
                 format!("the file {file:?} of volume {name} of {app} has changed on {} without a write", standby.from);

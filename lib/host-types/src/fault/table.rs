@@ -94,7 +94,7 @@ faults! {
         /// A volume has lost its directory or its host.
         VolumeMissing = "volume_missing", Conflict,
             "The volume has existed, so its jobs do not start on an empty one. A disk may not be mounted, or the host was removed.",
-            ["put its directory back, and its jobs start; or restore it: `slipway volume restore NAME --from-backup`",
+            ["put its directory back, and its jobs start; or use its standby: `slipway volume promote NAME`; or restore it: `slipway volume restore NAME --from-backup`",
              "`slipway volume decommission NAME` gives its jobs an empty volume"];
         /// The resource does not exist.
         ResourceNotFound = "resource_not_found", NotFound,

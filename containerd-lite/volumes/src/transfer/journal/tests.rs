@@ -86,3 +86,20 @@ fn copy_has_no_state_before_the_first_commit_of_its_epoch() {
         assert_eq!(journal.state().map(|(epoch, _)| epoch), expected);
     }
 }
+
+#[test]
+fn copy_that_loses_its_directory_has_no_state_until_it_is_sent_again() {
+    let dir = testkit::TempDir::new("journal");
+    let [from, top] = ["from", "from/data"].map(|name| dir.path().join(name));
+    fs::create_dir_all(&top).and_then(|()| fs::write(top.join("file"), "text")).unwrap();
+    let journal = Journal::at(dir.path().join("standby"));
+    journal.create().unwrap();
+    let round = |sender: &mut Sender| pass(sender, &from, &mut |_| true) && sender.commit(Duration::ZERO).is_ok();
+    connected(&journal, EPOCH, |mut sender| {
+        assert!(round(&mut sender));
+        fs::remove_dir_all(journal.copy_dir().join("data")).unwrap();
+        assert!(!round(&mut sender) && journal.state().is_none());
+    });
+    connected(&journal, EPOCH, |mut sender| assert!(round(&mut sender)));
+    assert_eq!(listing(&journal.copy_dir().join("data")), listing(&top));
+}
