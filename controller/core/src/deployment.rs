@@ -30,7 +30,7 @@ use crate::barrier::Pace;
 pub use machine::{Deployer, keeps_crashing};
 pub use reason::{Reason, Waiting};
 pub use rehearsal::{Stage, rehearse};
-pub use report::{Report, stray_data};
+pub use report::{Report, Stray, stray_data, strays};
 pub use roll::{Plan, plan, plan_back};
 pub use target::{exclusive_types, target_counts};
 

@@ -1,5 +1,7 @@
 //! Estimates what the loss of a host costs an app, from the places and the present state of its jobs and data. `docs/benchmarks.md` has the measurements.
 
+use crate::deployment::Stray;
+
 mod datastore;
 
 use alloc::boxed::Box;
@@ -79,6 +81,8 @@ pub enum PartKind {
         /// Whether it takes requests and is scaled to one job, so that a second avoids downtime.
         is_service: bool,
     },
+    /// The only job of a process type, which keeps data outside any volume. A second job would have data of its own.
+    Files(Stray),
     /// A volume.
     Volume(Option<StandbyCopy>),
     /// A datastore.
@@ -152,6 +156,8 @@ fn estimate(cluster: &Cluster, part: &Part, host: &HostId) -> Estimate {
         PartKind::Jobs { is_service: true } if part.hosts.len() == 1 => Estimate::new(Some(part.recovery_s()), Some(0))
             .remedy(format!("scale {name}=2"), RemedyAction::Scale, name, part.memory_bytes),
         PartKind::Jobs { .. } => Estimate::new(Some(part.recovery_s()), Some(0)),
+        PartKind::Files(Stray { what, command, .. }) => Estimate::new(Some(part.recovery_s()), None)
+            .because(format!("it has written {what}, outside any volume"), command.clone()),
         PartKind::Volume(copy) => of_volume(cluster, part, *copy),
         PartKind::Datastore(view) => datastore::estimate(cluster, part, view, host),
     }
@@ -159,7 +165,7 @@ fn estimate(cluster: &Cluster, part: &Part, host: &HostId) -> Estimate {
 
 fn label(part: &Part) -> String {
     match &part.kind {
-        PartKind::Jobs { .. } => format!("process {}", part.name),
+        PartKind::Jobs { .. } | PartKind::Files(_) => format!("process {}", part.name),
         PartKind::Volume(_) => format!("volume {}", part.name),
         PartKind::Datastore(view) => format!("{} {}", view.wanted.kind.engine().command, part.name),
     }

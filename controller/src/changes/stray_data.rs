@@ -6,6 +6,7 @@ use api::controller::NewScale;
 use api::host::STRAY_DATA;
 use controller_core::deployment;
 use rpc::CallError;
+use types::app::App;
 use types::cell::StrayData;
 use types::{ApiError, Code, JobId, ProcessType};
 
@@ -50,6 +51,22 @@ fn of_job(controller: &Controller, (kind, job): (&ProcessType, &JobId)) -> Found
              its host {host} gave no answer"
         )),
     }
+}
+
+/// The first such data of a process type that has one job, or the warning that it is unknown.
+pub(crate) fn of_only_job(
+    controller: &Controller,
+    app: &App,
+    kind: &str,
+) -> Result<Result<Option<deployment::Stray>, String>, ApiError> {
+    let jobs = controller.view.claims(&controller.store, &app.id)?;
+    let job = jobs.iter().find(|job| job.process_type.as_str() == kind && job.state == "up");
+    let Some((job, release)) = job.zip(app.release.as_ref()) else { return Ok(Ok(None)) };
+    let release = controller.release(release.as_str())?.value;
+    let artifacts = controller.artifacts(&release)?;
+    let image = artifacts.iter().find_map(|artifact| artifact.image.as_ref());
+    let job = (&job.process_type, &job.id);
+    Ok(of_job(controller, job).map(|found| deployment::strays((&release, image), job, &found, &[]).into_iter().next()))
 }
 
 /// The warnings for a change of counts that stops jobs, at once or when they are idle.

@@ -415,3 +415,16 @@ fn change_that_something_else_overrides_says_so() {
     cli.ok("autoscale set web --max 5 --requests 9");
     has(&cli.ok("scale web=6 --no-wait"), &["autoscaled from 1 to 5"]);
 }
+
+#[test]
+fn single_job_with_a_database_outside_any_volume_is_not_promised_its_data() {
+    let world = World::new();
+    world.blog(1);
+    let lost_s = || {
+        let report = world.client.call_query(&api::controller::HOST_LOSS, &[], &[("files", "1")], &()).unwrap();
+        report.apps[0].cost.data_s
+    };
+    assert_eq!(lost_s(), Some(0));
+    std::fs::write(world.dir.path().join(crate::host::STRAY), "").unwrap();
+    assert_eq!(lost_s(), None);
+}

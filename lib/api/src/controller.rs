@@ -772,7 +772,8 @@ endpoints! {
     /// List the open conditions that the caller may see, most urgent first. They are at most about 10 s old.
     CONDITIONS: get "/conditions", Needs::Some(Role::AppRead), () => Vec<types::condition::Condition>, READS;
     /// Estimate the downtime and the lost data after the loss of a host, for each app that the caller can read, without previews.
-    HOST_LOSS: get "/host-loss", Needs::Some(Role::AppRead), () => types::host_loss::HostLossReport, READS;
+    /// With `files=1`, each job that is advised a second one is first searched for data outside its volumes.
+    HOST_LOSS: get "/host-loss" ["files"], Needs::Some(Role::AppRead), () => types::host_loss::HostLossReport, READS;
     /// The same for one app.
     APP_HOST_LOSS: get "/apps/:app/host-loss", Needs::App(Role::AppRead), () => types::host_loss::HostLossReport, READS;
     /// List the open conditions of an app, including those of its datastores, tasks, certificates and sinks.

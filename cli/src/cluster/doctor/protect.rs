@@ -1,6 +1,7 @@
 //! `doctor --protect`: makes each change that "If lost" advises. The changes are independent, so an interrupted run is repeated.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use api::controller::{self as endpoints, DatastoreChange, NewScale, StandbySettings};
@@ -25,6 +26,9 @@ pub(super) const ADVICE: &str = "`slipway doctor --protect` shows the cost of pr
 
 /// The loss within which a new standby is promoted, in seconds.
 const MAX_LOSS_S: u32 = 60;
+
+/// Timeout for the search of every single job for data outside its volumes.
+const SEARCH_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The parts that a joining host lists.
 const LISTED_MAX: usize = 12;
@@ -162,7 +166,16 @@ pub(super) fn run(context: &Context, yes: bool) -> Result<()> {
             .error(format!("surviving the loss of a host takes three hosts that answer, and there are {answering}"));
         bail!(error.hint("`slipway invite` adds one"));
     }
-    let mut items = items(controller.call(&endpoints::HOST_LOSS, &[], &())?);
+    let patient = controller.clone().timeout(Some(SEARCH_TIMEOUT));
+    let losses = || patient.call_query(&endpoints::HOST_LOSS, &[], &[("files", "1")], &());
+    let report = losses()?;
+    for (loss, risk) in report.apps.iter().flat_map(|loss| loss.risks.iter().map(move |risk| (loss, risk))) {
+        if let (Some(cause), None) = (&risk.cause, &risk.remedy) {
+            let text = format!("{} of {} is left as it is: {cause}; next: {}", risk.part, loss.app, risk.command);
+            term::note(&format!("warning: {}", os::text::plain(&text)));
+        }
+    }
+    let mut items = items(report);
     for item in &mut items {
         item.disk_bytes = disk_bytes(&controller, item);
     }
@@ -186,7 +199,7 @@ pub(super) fn run(context: &Context, yes: bool) -> Result<()> {
         }
     }
     if context.format == Format::Table {
-        let report = controller.call(&endpoints::HOST_LOSS, &[], &())?;
+        let report = losses()?;
         crate::cluster::host_loss::print_apps(&report.apps);
         for warning in &report.warnings {
             term::note(&format!("warning: {}; next: {}", warning.message, warning.command));

@@ -64,6 +64,17 @@ pub struct Report<'a> {
     pub image: Option<&'a Image>,
 }
 
+/// Data that a job has written outside its volumes.
+#[derive(Clone, Debug)]
+pub struct Stray {
+    /// Its kind and its path, completing the sentence "it has written ...".
+    pub what: String,
+    /// The arguments of the command that keeps it, without the app.
+    pub command: String,
+    /// The step after that command, if there is one.
+    then: &'static str,
+}
+
 /// Returns the warnings about the data that a job has written outside its volumes, if `release` runs next. `copied` are the paths that new volumes
 /// start with.
 #[must_use]
@@ -73,12 +84,29 @@ pub fn stray_data(
     found: &[StrayData],
     copied: &[&str],
 ) -> Vec<String> {
+    let warning = |Stray { what, command, then }| {
+        format!(
+            "warning: {kind} has written {what}, outside any volume, and its new job starts without these files\n  \
+             they are kept for {STRAY_DATA_HOURS} hours; to keep them for good: `slipway {command} --app {app}`{then}"
+        )
+    };
+    strays((release, image), (kind, job), found, copied).into_iter().map(warning).collect()
+}
+
+/// The same data, with one entry for each volume that would keep it.
+#[must_use]
+pub fn strays(
+    (release, image): (&Release, Option<&Image>),
+    (kind, job): (&ProcessType, &JobId),
+    found: &[StrayData],
+    copied: &[&str],
+) -> Vec<Stray> {
     let is_below = |path: &str, top: &str| {
         path.strip_prefix(normal_path(top).as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
     let mounts = release.processes.get(kind).map(|spec| spec.volumes.as_slice()).unwrap_or_default();
     let home = image.map_or(APP_DIR, |image| image.working_dir.as_str());
-    let mut warnings = BTreeMap::new();
+    let mut strays = BTreeMap::new();
     for StrayData { path, is_database } in
         found.iter().filter(|data| !copied.iter().any(|top| is_below(&data.path, top)))
     {
@@ -94,14 +122,11 @@ pub fn stray_data(
         let (name, target) = (volume_name(kind, &target), quoted(&[&target]));
         let copy = quoted(&[format!("{}:{source}", job.short())]);
         let what = if *is_database { "a database" } else { "uploads" };
-        warnings.entry(source).or_insert(format!(
-            "warning: {kind} has written {what} to {}, outside any volume, and its new job starts without these files\n  \
-             they are kept for {STRAY_DATA_HOURS} hours; to keep them for good: \
-             `slipway volume attach {name} {kind} {target} --copy {copy} --app {app}`{then}",
-            quoted(&[path])
-        ));
+        let what = format!("{what} to {}", quoted(&[path]));
+        let command = format!("volume attach {name} {kind} {target} --copy {copy}");
+        strays.entry(source).or_insert(Stray { what, command, then });
     }
-    warnings.into_values().collect()
+    strays.into_values().collect()
 }
 
 impl Report<'_> {

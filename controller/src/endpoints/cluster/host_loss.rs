@@ -15,8 +15,8 @@ use types::host::HostTimeouts;
 use types::host_loss::{HostLossReport, LossWarning};
 use types::{ApiError, Fault};
 
-use crate::changes::standbys;
 use crate::changes::volume_moves::with_siblings;
+use crate::changes::{standbys, stray_data};
 use crate::records::state::Controller;
 use crate::records::{permissions, resources};
 
@@ -24,7 +24,7 @@ pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller
     service.on(&endpoints::HOST_LOSS, |c, call, ()| of_all(c, call)).on(&endpoints::APP_HOST_LOSS, |c, call, ()| {
         let app = c.app(call.param(0))?.value;
         let standbys = with_siblings(&c.store, &STANDBYS, &app.id)?.into_iter().map(|row| row.value).collect();
-        report(c, &[app], &standbys::statuses(c, standbys)?)
+        report(c, &[app], &standbys::statuses(c, standbys)?, false)
     })
 }
 
@@ -39,10 +39,16 @@ fn of_all(controller: &Controller, call: &Call) -> Result<HostLossReport, ApiErr
         controller,
         &apps,
         &standbys::statuses(controller, STANDBYS.select(&controller.store, |row| Some(row.value))?)?,
+        call.flag("files"),
     )
 }
 
-fn report(controller: &Controller, apps: &[App], standbys: &[StandbyStatus]) -> Result<HostLossReport, ApiError> {
+fn report(
+    controller: &Controller,
+    apps: &[App],
+    standbys: &[StandbyStatus],
+    has_files: bool,
+) -> Result<HostLossReport, ApiError> {
     let store = &controller.store;
     let entry = EntryStatus::read(store)?;
     let voters = api::overview::store(&controller.run_dir).map(|store| store.voters).unwrap_or_default();
@@ -70,7 +76,17 @@ fn report(controller: &Controller, apps: &[App], standbys: &[StandbyStatus]) -> 
     }
     let timeouts = HOST_TIMEOUTS.select(store, |row| Some((row.id, row.value)))?.into_iter().into_map();
     for app in apps {
-        let parts = parts(controller, app, standbys, &timeouts)?;
+        let mut parts = parts(controller, app, standbys, &timeouts)?;
+        for part in
+            parts.iter_mut().filter(|part| has_files && matches!(part.kind, PartKind::Jobs { is_service: true }))
+        {
+            match stray_data::of_only_job(controller, app, &part.name)? {
+                Ok(None) => {}
+                Ok(Some(stray)) => part.kind = PartKind::Files(stray),
+                // Nothing is advised until its host answers.
+                Err(_) => part.kind = PartKind::Jobs { is_service: false },
+            }
+        }
         report.warnings.extend(parts.iter().filter_map(|part| host_loss::shared_host(&cluster, &app.name, part)));
         report.apps.extend(host_loss::of_app(&cluster, &app.name, &parts));
     }

@@ -154,7 +154,11 @@ impl Life {
                 "restore" => {
                     let began_s = now_s();
                     subject.run(host, &["backups", "create"]);
-                    subject.run(host, &["restore", "--at", &os::clock::wall().to_string(), "--yes"]);
+                    let at = os::clock::wall().to_string();
+                    // The second follows at once, as an undo does.
+                    for _ in 0..2 {
+                        subject.run(host, &["restore", "--at", &at, "--yes"]);
+                    }
                     subject.forgive(began_s, now_s());
                 }
                 other => panic!("there is no step {other}: {STEPS:?}"),
