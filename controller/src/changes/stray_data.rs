@@ -59,7 +59,7 @@ pub(crate) fn of_only_job(
     app: &App,
     kind: &str,
 ) -> Result<Result<Option<deployment::Stray>, String>, ApiError> {
-    let jobs = controller.view.claims(&controller.store, &app.id)?;
+    let jobs = controller.view.jobs(&controller.store, &app.id)?;
     let job = jobs.iter().find(|job| job.process_type.as_str() == kind && job.state == "up");
     let Some((job, release)) = job.zip(app.release.as_ref()) else { return Ok(Ok(None)) };
     let release = controller.release(release.as_str())?.value;

@@ -32,7 +32,7 @@ fn find(controller: &Controller, call: &Call, role: Role) -> Result<View, ApiErr
 pub(crate) fn status(controller: &Controller, call: &Call) -> Result<DatastoreStatus, ApiError> {
     let view = find(controller, call, Role::AppRead)?;
     let (app, release) = running(controller, &view.wanted.app)?;
-    let jobs = controller.view.claims(&controller.store, &app.id)?;
+    let jobs = controller.view.jobs(&controller.store, &app.id)?;
     let is_starting = |slot: &u8| {
         let is_its = |job: &&api::controller::Job| job.process_type.as_str() == format!("m{slot}");
         !view.members.contains_key(slot) && jobs.iter().filter(is_its).any(|job| job.state == "starting")
