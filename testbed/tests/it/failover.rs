@@ -162,8 +162,8 @@ fn cluster_volume_outlives_the_loss_of_either_of_its_directories() {
     let [source, target] =
         [&standby.from, standby.to.as_ref().unwrap()].map(|id| &hosts.hosts[hosts.place(id.as_str())]);
     let volume = &standby.volumes[0];
-    let original = format!("{}/volumes/{volume}", source.data().display());
-    let copy = format!("{}/volumes/.standby/copies/{}/copy/{volume}", target.data().display(), standby.id);
+    let original = format!("{}/volumes/{volume}", source.path("data").display());
+    let copy = format!("{}/volumes/.standby/copies/{}/copy/{volume}", target.path("data").display(), standby.id);
     let names = source.inside("ls", &["-R", &original]).ok().replace(&original, "");
 
     let _ = target.inside("rm", &["-r", &copy]).ok();
@@ -269,11 +269,11 @@ fn cluster_damaged_copies_of_a_volume_and_a_slug_never_win() {
         let script = format!(
             "for file in {files}; do time=$(stat -c %y $file); printf 1234 | dd of=$file bs=1 seek=40 conv=notrunc; touch -d \"$time\" $file; done"
         );
-        let _ = host.inside("bash", &["-ec", &format!("cd {}/volumes; {script}", host.data().display())]).ok();
+        let _ = host.inside("bash", &["-ec", &format!("cd {}/volumes; {script}", host.path("data").display())]).ok();
     };
     damage(target, ".standby/copies/*/copy/*/ledger");
     let _ = run(host, "--app site volume promote data").ok();
-    let moved = format!("{}/volumes/{}/ledger", target.data().display(), standby.volumes[0]);
+    let moved = format!("{}/volumes/{}/ledger", target.path("data").display(), standby.volumes[0]);
     assert!(target.inside("cat", &[&moved]).ok() == content, "the damaged copy has won");
 
     // A backup reads every slug, from the store beside the controller.
@@ -289,6 +289,7 @@ fn cluster_damaged_copies_of_a_volume_and_a_slug_never_win() {
     };
     wait_until("the repairs", PATIENCE, || hosts.hosts.iter().all(is_intact).then_some(()));
     hosts.hosts.iter().for_each(|host| damage(host, &slug));
-    assert!(run(host, &format!("backup -f {}", host.path("none.tar").display())).failed().contains("copy_damaged"));
+    let refusal = run(host, &format!("backup -f {}", host.path("none.tar").display())).failed();
+    assert!(refusal.contains("is damaged, and no host that answers has a good copy"), "{refusal}");
     await_output(host, "status", &["no host that answers has an intact copy of the build or image", "of site"]);
 }
