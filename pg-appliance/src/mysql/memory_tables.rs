@@ -5,13 +5,12 @@
 
 use std::thread::JoinHandle;
 
-use super::Server;
 use super::session::{Session, identifier};
 use crate::error::{Error, Result, Tried as _};
 use crate::site::Site;
 
 /// Listing all tables is slow, so it is done only after the server has counted a statement that can make one.
-const DEFINITIONS: &str = "show global status where variable_name in ('Com_create_table', 'Com_alter_table')";
+const DEFINITIONS: [&str; 2] = ["Com_create_table", "Com_alter_table"];
 
 /// Also counts a statement that had begun, but not ended, before the last search.
 const SEARCHES_AFTER_CHANGE: u8 = 2;
@@ -22,40 +21,55 @@ const TABLES: &str = "select table_schema, table_name from information_schema.ta
 /// The state of the conversions on one primary.
 #[derive(Debug, Default)]
 pub(super) struct Conversions {
-    /// The result of [`DEFINITIONS`] at the last search.
+    /// It has the searches' state while it runs.
+    thread: Option<JoinHandle<Searches>>,
+}
+
+#[derive(Debug, Default)]
+struct Searches {
+    /// The counts of [`DEFINITIONS`] at the last one.
     counts: Vec<Vec<String>>,
-    searches_due: u8,
-    /// It returns whether no table is left.
-    thread: Option<JoinHandle<bool>>,
+    due: u8,
 }
 
 impl Conversions {
-    /// Start a search if one is due. It has a thread, because its statements wait for the sync.
-    pub(super) fn tend(&mut self, site: &Site, server: &mut Server) -> Result<()> {
-        if let Some(ended) = self.thread.take_if(|thread| thread.is_finished())
-            && ended.join().expect("a panic aborts")
-        {
-            self.searches_due -= 1;
-        }
-        if self.thread.is_some() {
+    /// Look for such tables on a thread. Even its first query can wait behind a commit, and so for the naming of a new sync.
+    pub(super) fn tend(&mut self, site: &Site) -> Result<()> {
+        if self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
             return Ok(());
         }
-        let counts = server.query(DEFINITIONS)?.rows;
-        if counts != self.counts {
-            self.counts = counts;
-            self.searches_due = SEARCHES_AFTER_CHANGE;
+        let mut searches = self.thread.take().map(|ended| ended.join().expect("a panic aborts")).unwrap_or_default();
+        let site = Site::new(&site.options);
+        let body = move || {
+            if let Err(error) = searches.step(&site) {
+                log::debug!(error:% = os::text::chain(&error); "MEMORY tables were not looked for; retrying");
+            }
+            searches
+        };
+        self.thread = Some(os::thread::spawn("memory-tables", body).tried("start a thread")?);
+        Ok(())
+    }
+}
+
+impl Searches {
+    fn step(&mut self, site: &Site) -> Result<()> {
+        let mut session = Session::open(&super::socket(site))?;
+        let mut counts = Vec::new();
+        for name in DEFINITIONS {
+            counts.extend(session.query(&format!("show global status like '{name}'"))?.rows);
         }
-        if self.searches_due > 0 {
-            let site = Site::new(&site.options);
-            let body = move || convert_all(&site).unwrap_or(false);
-            self.thread = Some(os::thread::spawn("memory-tables", body).tried("start a thread")?);
+        if counts != self.counts {
+            *self = Searches { counts, due: SEARCHES_AFTER_CHANGE };
+        }
+        if self.due > 0 && convert_all(site, &mut session)? {
+            self.due -= 1;
         }
         Ok(())
     }
 }
 
-fn convert_all(site: &Site) -> Result<bool> {
-    let mut session = Session::open(&super::socket(site))?;
+/// Returns whether no table is left.
+fn convert_all(site: &Site, session: &mut Session) -> Result<bool> {
     session.query("set sql_log_bin = 1")?;
     let mut is_complete = true;
     for table in session.query_without_timeout(site, TABLES)?.rows {

@@ -118,7 +118,7 @@ impl Primary {
         // Also before there is a sync, since the first copy would have none of a MEMORY table's rows.
         let has_copies = view.wanted.seats.len() > 1;
         if has_copies && matches!(self.commits, Some(Commits::Confirmed(_) | Commits::Alone)) {
-            self.conversions.tend(site, server)?;
+            self.conversions.tend(site)?;
         }
         self.list_events(site, server)
     }

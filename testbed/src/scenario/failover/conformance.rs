@@ -23,7 +23,8 @@ pub use subject::Subject;
 use subject::now_s;
 
 /// The steps after the growth to three hosts, in the order of a whole life.
-pub const STEPS: [&str; 12] = [
+pub const STEPS: [&str; 13] = [
+    "sync",
     "restart",
     "reboot",
     "switchover",
@@ -129,6 +130,9 @@ impl Life {
         if step == "damage" {
             return self.damage_syncs(1, 1);
         }
+        if step == "sync" {
+            return self.lose_syncs();
+        }
         if step == "reboot" {
             self.reboot();
         }
@@ -166,6 +170,16 @@ impl Life {
         }
         self.check(step);
         self.lose_primaries(step);
+    }
+
+    /// Lose the host of each datastore's sync. Its primary's commits wait meanwhile, and must not hold up the naming of another.
+    fn lose_syncs(&mut self) {
+        for at in 0..self.subjects.len() {
+            let outage = self.strike(self.subjects[at].host_of(&self.hosts, 1));
+            let story = self.subjects[at].database.story(&self.hosts.hosts[outage.other]);
+            assert!(!story.contains("read the database's response"), "a query of the member has timed out\n{story}");
+            self.mend(outage, "sync", |other| other == at);
+        }
     }
 
     /// Stop and start the host of a primary, as for maintenance. No database may be copied.
