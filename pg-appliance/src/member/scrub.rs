@@ -72,7 +72,10 @@ pub(super) fn run<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Resul
     loop {
         let is_urgent = |latest: &Latest| is_steady_standby(latest) && is_awaited(shared, latest);
         let latest = shared.take(site, due.since(os::clock::now()).max(CHECK_INTERVAL), is_urgent);
-        let Some(view) = latest.view.as_ref().filter(|_| is_steady_standby(&latest)) else { continue };
+        if !is_steady_standby(&latest) {
+            continue;
+        }
+        let Some(view) = &latest.view else { continue };
         let mut sink = Paced {
             shared,
             site,

@@ -107,7 +107,9 @@ fn statements(server: &mut Server) -> Result<(Vec<(String, String)>, bool)> {
             format!("alter table {full_name} {LOCK_WAIT} add index {INDEX} ({})", parts(&columns.rows).join(", "));
         found.push((full_name, statement));
     }
-    found.retain(|_| can_roll_back);
+    if !can_roll_back {
+        found.clear();
+    }
     let is_stuck = has_keyless && found.is_empty();
     Ok((found, is_stuck))
 }
@@ -122,7 +124,7 @@ pub(super) fn start(site: &Site, server: &mut Server) -> Result<bool> {
     }
     let (statements, is_stuck) = statements(server)?;
     if statements.is_empty() {
-        server.indexing.searches_after = Some(server.position()?).filter(|_| is_stuck);
+        server.indexing.searches_after = if is_stuck { Some(server.position()?) } else { None };
         return Ok(false);
     }
     site::write(&site.database().join(MARKER), "")?;

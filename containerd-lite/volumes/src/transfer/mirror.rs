@@ -78,7 +78,9 @@ impl Mirror {
     /// Have the next pass send the symbolic links again, of which the model has no contents.
     pub(super) fn forget_links(&mut self) {
         for known in self.dirs.values_mut().flat_map(Entries::values_mut) {
-            known.version.take_if(|_| matches!(known.kind, Kind::Other));
+            if matches!(known.kind, Kind::Other) {
+                known.version = None;
+            }
         }
     }
 

@@ -427,7 +427,7 @@ impl Pass<'_, '_, '_> {
         }
         let before = before.unwrap_or_default();
         let blocks = Blocks { file: &file, len, block_bytes: self.sender.block_bytes };
-        let standby_version = version.filter(|_| self.purpose == Purpose::Ahead);
+        let standby_version = if self.purpose == Purpose::Ahead { version } else { None };
         let has_arrived = standby_version.is_some_and(|version| self.sender.sent.has_arrived(version, before, blocks));
         let after = self.content(name, (&file, len), (before, has_arrived))?;
         if let Some(version) = standby_version {

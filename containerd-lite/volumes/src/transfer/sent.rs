@@ -1,4 +1,4 @@
-//! What a standby's source remembers beyond a connection: the contents that each version of a file had when it was sent.
+//! The digest of each file version that a standby's source has sent. This record outlasts a connection.
 //!
 //! A new connection starts from the target's listing. Without this record, it could not tell a damaged file from a changed one, and
 //! would send the damage.
@@ -65,7 +65,7 @@ impl Sent {
 
     pub(super) fn note_damage(&mut self, path: &[CString], version: Version) {
         let is_new = self.damaged.len() < DAMAGED_MAX && self.damaged.iter().all(|damage| damage.path != path);
-        if let Some(digest) = self.digests.get(&version).filter(|_| is_new) {
+        if is_new && let Some(digest) = self.digests.get(&version) {
             self.damaged.push(Damage { path: path.to_vec(), version, digest: *digest });
         }
     }
