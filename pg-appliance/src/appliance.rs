@@ -67,6 +67,10 @@ pub trait Appliance: Send + 'static {
         Ok(())
     }
 
+    /// On the primary, before a restore: acknowledge no more writes, but stay able to ship the log and to write a backup. Only a stop
+    /// or a fence follows.
+    fn close(&mut self) -> Result<()>;
+
     /// Shut down cleanly.
     fn stop(&mut self) -> Result<()>;
 

@@ -206,7 +206,12 @@ impl Archive {
         let _alone = site.lock("backup")?;
         let backup = Backup { epoch, begun_ms: os::clock::wall().unix_millis(), ended_ms: 0, segment: 0, bytes: 0 };
         let mut parts = Parts { archive: self, backup, waiting: buffer() };
-        let segment = write(&mut parts).and_then(|segment| parts.send().map(|()| segment)).inspect_err(|_| {
+        let written = write(&mut parts).and_then(|segment| {
+            crate::volume::check_epoch(&site.options.volume, epoch)?;
+            parts.send()?;
+            Ok(segment)
+        });
+        let segment = written.inspect_err(|_| {
             let _ = self.list(&backup.parts()).and_then(|names| names.iter().try_for_each(|name| self.remove(name)));
         })?;
         let backup = Backup { segment, ended_ms: os::clock::wall().unix_millis(), ..parts.backup };

@@ -54,6 +54,9 @@ pub enum Error {
      one"
     )]
     NotBackedUp,
+    /// The copy has another epoch than the one that is being archived.
+    #[error("a restore or an upgrade has replaced the data meanwhile")]
+    Replaced,
     /// There is not enough disk space for a second copy.
     #[error("not enough disk space: {} MB must be free", .0 >> 20)]
     NoSpace(u64),

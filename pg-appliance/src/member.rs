@@ -43,6 +43,8 @@ struct Latest {
     checked_revision: u64,
     /// See [`Report::check_error`].
     check_error: Option<String>,
+    /// See [`Report::undo_ms`].
+    undo_ms: Option<u64>,
 }
 
 impl Latest {
@@ -54,6 +56,7 @@ impl Latest {
             checked_revision: Some(self.checked_revision),
             damaged: self.is_damaged,
             check_error: self.check_error.clone(),
+            undo_ms: self.undo_ms,
             ..self.report.clone()?
         })
     }
@@ -152,6 +155,7 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
         is_damaged: false,
         checked_revision: 0,
         check_error: None,
+        undo_ms: None,
     });
     let shared = Arc::new(SharedState {
         options: Arc::new(options),

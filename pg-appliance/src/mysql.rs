@@ -245,6 +245,12 @@ impl Appliance for Mysql {
         server::write_role(dir, &format!("{}{}", server::COPIED, info.split_whitespace().nth(2).unwrap_or_default()))
     }
 
+    /// A restart, because a backup would wait for the commits that wait for a sync, and for the locks of sessions.
+    fn close(&mut self) -> Result<()> {
+        self.stop()?;
+        self.server.start(Start::Closed)
+    }
+
     fn stop(&mut self) -> Result<()> {
         // A shutdown acknowledges the commits that wait for the sync. This statement waits for them, and admits no more.
         let waits = matches!(std::mem::replace(&mut self.role, Role::None), Role::Primary(primary) if primary.waits());
@@ -287,7 +293,10 @@ impl Appliance for Mysql {
     }
 
     fn restore(&mut self, archive: &Archive, backup: &Backup, _: Option<u64>, dir: &Path) -> Result<()> {
-        archive.read(backup, |content| copies::unpack(&self.site, content, dir))
+        archive.read(backup, |content| copies::unpack(&self.site, content, dir))?;
+        // The standbys are copied next, which the commits that wait for them would prevent.
+        self.is_quiet = true;
+        Ok(())
     }
 
     fn verify(&mut self, dir: &Path) -> Result<String> {

@@ -293,6 +293,10 @@ impl Appliance for Postgres {
         self.server.connect()?.query_without_timeout(&self.site, "checkpoint").map(drop)
     }
 
+    fn close(&mut self) -> Result<()> {
+        self.promote(Commits::Held)
+    }
+
     fn stop(&mut self) -> Result<()> {
         self.server.stop()
     }

@@ -383,6 +383,11 @@ impl Appliance for Redis {
         peers::fetch_copy(&self.site, from, self.state().1, |content| unpack(content, dir))
     }
 
+    fn close(&mut self) -> Result<()> {
+        self.gate = None;
+        self.client.call(&format!("CLIENT PAUSE {} WRITE", u32::MAX)).map(drop)
+    }
+
     fn stop(&mut self) -> Result<()> {
         self.gate = None;
         let Some(mut server) = self.server.take() else { return Ok(()) };

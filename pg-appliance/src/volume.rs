@@ -44,6 +44,11 @@ pub(crate) fn epoch_on(volume: &Path) -> Option<u64> {
     fs::read_to_string(volume.join("current/epoch")).ok()?.parse().ok()
 }
 
+/// Fail if a restore or an upgrade has replaced the copy of that epoch. The new copy's data must not be archived as the old one's.
+pub(crate) fn check_epoch(volume: &Path, epoch: u64) -> Result<()> {
+    if epoch_on(volume) == Some(epoch) { Ok(()) } else { Err(Error::Replaced) }
+}
+
 fn walk(path: &Path, visit: &mut dyn FnMut(&File) -> std::io::Result<()>) -> std::io::Result<()> {
     if path.is_dir() {
         fs::read_dir(path)?.try_for_each(|entry| walk(&entry?.path(), visit))?;

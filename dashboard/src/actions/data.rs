@@ -122,9 +122,9 @@ pub(super) fn restore(
         }
     }
     let now = os::clock::wall();
-    request.api.call(&endpoints::DATASTORE_CHANGE, &database.params(), &DatastoreChange::Restore(time.to_string()))?;
-    let undo = format!("To undo that, restore to {now}");
-    progress.line(&format!("Restoring to {time}. {undo}"));
+    let restore = DatastoreChange::Restore(time.to_string());
+    request.api.call_query(&endpoints::DATASTORE_CHANGE, &database.params(), &[("back_up", "1")], &restore)?;
+    progress.line(&format!("Restoring to {time}"));
     let deadline = os::clock::now().after(RESTORE_WAIT);
     while os::clock::now() < deadline && progress.write("") {
         let view = match database.status(request) {
@@ -137,12 +137,15 @@ pub(super) fn restore(
                 return Err(Fault::DatastoreFailed.error(format!("{}: {}", database.name(), os::text::plain(why))));
             }
             if view.serving().is_some() {
-                return Ok(Outcome::Done(format!("Restored to {time}. {undo}")));
+                let undo = WallTime::from_unix_millis(view.undo_ms(now.unix_millis()));
+                return Ok(Outcome::Done(format!("Restored to {time}. To undo that, restore to {undo}")));
             }
         }
         os::clock::pause(RESTORE_POLL);
     }
-    Ok(Outcome::Done(format!("The restore to {time} was requested, and its outcome is not known yet. {undo}")))
+    Ok(Outcome::Done(format!(
+        "The restore to {time} was requested, and its outcome is not known yet. To return to the data from before it, restore to {now}"
+    )))
 }
 
 pub(super) fn snapshot(request: &Request<'_>, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {

@@ -511,8 +511,9 @@ endpoints! {
         changes("rotated the credentials of a resource of {app}");
     /// Get the datastore behind a resource of a built-in provider.
     DATASTORE: get "/providers/:provider/resources/:resource/datastore", Needs::Some(Role::AppRead), () => DatastoreStatus, READS;
-    /// Change a datastore's settings, or start an operation on it.
-    DATASTORE_CHANGE: post "/providers/:provider/resources/:resource/datastore", Needs::Some(Role::AppAdmin), DatastoreChange => DatastoreStatus,
+    /// Change a datastore's settings, or start an operation on it. With the query `back_up`, a restore of Redis or MySQL first stops all
+    /// writes and takes a backup, so that it can be undone without loss.
+    DATASTORE_CHANGE: post "/providers/:provider/resources/:resource/datastore" ["back_up"], Needs::Some(Role::AppAdmin), DatastoreChange => DatastoreStatus,
         risks(Risk::Datastore, "changed the database of {app}");
     /// Run a tool in a member of a datastore. All tools except `summary`, `metrics` and `backups` require the role
     /// `app-admin`. With the query `before_dump` or `before_load` no tool runs: it announces a dump for the audit log, or the load of one,

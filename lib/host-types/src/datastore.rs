@@ -228,6 +228,9 @@ pub struct Request {
     pub serial: u64,
     /// The requested action.
     pub action: Action,
+    /// Whether a restore first stops all writes and backs the data up. An engine with a log needs no such backup.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub backs_up: bool,
 }
 
 /// An action that an operator can request from the primary.

@@ -9,13 +9,14 @@ use types::datastore::{Position, Source, View};
 
 use super::{FailureLog, Latest, SharedState, link};
 use crate::appliance::{Appliance, Shipped};
-use crate::archive::{self, Whose};
+use crate::archive::{self, Archive, Whose};
 use crate::error::{Error, Result};
 use crate::limits::{BEAT_EVERY, HEALTH_CHECK_INTERVAL, HURRY_EVERY, HURRY_FOR, TEND_EVERY};
 use crate::site::Site;
 use crate::volume::Volume;
 
 struct Worker<'a, A> {
+    shared: &'a SharedState,
     site: &'a Site,
     appliance: A,
     volume: Volume,
@@ -31,6 +32,7 @@ fn has_changed(latest: &Latest, known: Option<&View>) -> bool {
 
 pub(super) fn run<A: Appliance>(shared: &SharedState, site: &Site, volume: Volume) -> Result<()> {
     let mut worker = Worker {
+        shared,
         site,
         appliance: A::new(site.clone()),
         volume,
@@ -144,20 +146,46 @@ impl<A: Appliance> Worker<'_, A> {
         }
     }
 
+    /// Stop the writes to the data of `epoch`, and archive all of them, so that the restore or upgrade that follows can be undone.
+    fn keep(&mut self, view: &View, archive: &Archive, epoch: u64, source: Source) -> Result<()> {
+        let Worker { shared, appliance, site, .. } = self;
+        let has_log = view.wanted.kind.engine().has_log;
+        let backs_up = !has_log && view.wanted.request.is_some_and(|request| request.backs_up);
+        let is_undoable = matches!(source, Source::Backup(_)) && (has_log || backs_up);
+        if !backs_up && archive.backups()?.iter().all(|backup| backup.epoch != epoch) {
+            return Err(Error::NotBackedUp);
+        }
+        if is_undoable {
+            appliance.close()?;
+        }
+        if is_undoable && backs_up {
+            archive.back_up(site, epoch, |out| appliance.backup(out))?;
+        }
+        // A restore of a log stops before a commit of the same millisecond.
+        let undo_ms = os::clock::wall().unix_millis() + 1;
+        // A new instance, because the archiver has shipped log since an earlier attempt, and the server may have removed it.
+        if A::new((*site).clone()).ship(archive, epoch, undo_ms)? != Shipped::All {
+            return Err(Error::NotBackedUp);
+        }
+        if is_undoable {
+            shared.post(|latest| latest.undo_ms = Some(undo_ms));
+        }
+        Ok(())
+    }
+
     fn provision(&mut self, view: &View, epoch: u64, source: Source) -> Result<()> {
-        let Worker { appliance, volume, site, .. } = self;
-        let archive = archive::own(site, view)?;
+        let archive = archive::own(self.site, view)?;
         if matches!(source, Source::Empty | Source::Fork(_)) && view.wanted.history == 0 {
             archive.probe()?;
         }
-        let old = volume.epoch.filter(|_| matches!(source, Source::Backup(_) | Source::Upgrade));
-        // So that every moment up to now can be gone back to. A database that is broken must be restorable all the same.
-        if let Some(old) = old.filter(|_| appliance.health().is_ok()) {
-            let shipped = appliance.ship(&archive, old, os::clock::wall().unix_millis())?;
-            if shipped != Shipped::All || archive.backups()?.iter().all(|backup| backup.epoch != old) {
-                return Err(Error::NotBackedUp);
-            }
+        let old = self.volume.epoch.filter(|_| matches!(source, Source::Backup(_) | Source::Upgrade));
+        // A database that is broken must be restorable all the same.
+        if let Some(old) = old
+            && self.appliance.health().is_ok()
+        {
+            self.keep(view, &archive, old, source)?;
         }
+        let Worker { appliance, volume, site, .. } = self;
         appliance.stop()?;
         match source {
             Source::Copy => volume.relabel(epoch),

@@ -30,6 +30,8 @@ pub(super) enum Start {
     /// As the primary of this generation.
     Primary(u32),
     Standby,
+    /// Without clients and events, for the last backup before a restore.
+    Closed,
 }
 
 pub(super) fn write_role(dir: &std::path::Path, role: &str) -> Result<()> {
@@ -94,7 +96,7 @@ impl Server {
         let dir = self.site.database();
         let role =
             os::file::read_if_exists(&dir.join(ROLE_FILE))?.map(|text| String::from_utf8_lossy(&text).into_owned());
-        self.replicates = start != Start::Single || role.is_some();
+        self.replicates = !matches!(start, Start::Single | Start::Closed) || role.is_some();
         // The position of a directory whose logs are not its own, or are none.
         let first = role.as_deref().map_or(Some(""), |role| role.strip_prefix(COPIED)).map(Gtid::latest);
         first.map_or_else(|| logs::reset_notes(&dir), |_| logs::remove(&dir)).tried("prepare the logs")?;
@@ -103,6 +105,9 @@ impl Server {
         if self.replicates {
             let id = if let Start::Primary(generation) = start { generation } else { conf::standby_id(&self.site) };
             command.args(conf::REPLICATION.map(|option| format!("--{option}"))).arg(format!("--server-id={id}"));
+        }
+        if start == Start::Closed {
+            command.args(["--skip-networking", "--event-scheduler=OFF"]);
         }
         let is_deposed = start == Start::Standby && role.as_deref() == Some("primary");
         if is_deposed {

@@ -58,6 +58,7 @@ impl Shipper {
             self.marked_ms = now;
         }
         let (timeline, flushed) = health::position(server)?;
+        server.check_epoch(epoch)?;
         let (forks, last) = (health::forks(server, timeline)?, flushed.0 / SEGMENT_BYTES);
         if self.history != (epoch, timeline) {
             self.pieces.clear();
@@ -100,6 +101,7 @@ impl Shipper {
             file.take(bytes.end - bytes.start).read_to_end(&mut content)
         });
         // Checked afterwards, because a segment is renamed before it is reused.
+        server.check_epoch(whole.epoch)?;
         if !path.exists() {
             log::error!(file:% = whole.file; "a log file was removed before it was archived; taking a new backup");
             self.has_gap = true;

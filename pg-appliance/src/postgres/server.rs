@@ -56,6 +56,11 @@ pub(super) struct Server {
 }
 
 impl Server {
+    /// Fail unless the member's copy is still that of this epoch.
+    pub(super) fn check_epoch(&self, epoch: u64) -> Result<()> {
+        crate::volume::check_epoch(&self.site.options.volume, epoch)
+    }
+
     pub(super) fn new(site: &Site, dir: &Path) -> Server {
         let run_dir = site.options.memory.join(dir.parent().and_then(Path::file_name).unwrap_or_default());
         Server { site: site.clone(), dir: dir.to_owned(), run_dir, postmaster: None, session: None }

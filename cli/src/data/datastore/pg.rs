@@ -132,10 +132,8 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
             let latest_ms = chosen.reaches(time)?;
             ask(yes, &format!("undoing all commits to {} since {time}", chosen.name()))?;
             chosen.admit_restore(time)?;
-            let undo = prepare_undo(&chosen, latest_ms)?;
-            chosen
-                .change(&format!("Going back to {time}"), &DatastoreChange::Restore(time.to_string()))
-                .inspect(|()| term::note(&undo))
+            prepare_undo(&chosen, latest_ms)?;
+            chosen.go_back(time, Some(os::clock::wall()))
         }
         PgVerb::Upgrade(args) => upgrade(&chosen, &args),
         PgVerb::Login { verb } => login::run(&chosen, verb),
@@ -144,14 +142,13 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
     .map(|()| ExitCode::SUCCESS)
 }
 
-/// Return the command that restores the present data. That needs a backup of the current epoch; the latest ended at `latest_ms`.
-fn prepare_undo(chosen: &Chosen<'_>, latest_ms: u64) -> Result<String> {
+/// Make the present data restorable. That needs a backup of the current epoch; the latest ended at `latest_ms`.
+fn prepare_undo(chosen: &Chosen<'_>, latest_ms: u64) -> Result<()> {
     let view = chosen.controller.call(&endpoints::DATASTORE, &path(&chosen.resource), &())?.view;
     if view.serving().is_some() && view.state.is_some_and(|state| latest_ms < state.epoch) {
         chosen.back_up_for_undo()?;
     }
-    let (ended, target) = (os::clock::wall(), chosen.target());
-    Ok(format!("undo: slipway pg restore --at {ended} {target} --yes"))
+    Ok(())
 }
 
 fn spec(chosen: &Chosen<'_>) -> Result<PostgresSpec> {
@@ -208,9 +205,10 @@ fn restore(chosen: &Chosen<'_>, consent: Consent, passed: Passed) -> Result<Exit
     chosen.announce("before_load")?;
     // Printed first, because it is needed most after an interruption.
     let latest_ms = chosen.reaches(os::clock::wall()).unwrap_or(0);
-    term::note(
-        &prepare_undo(chosen, latest_ms).unwrap_or_else(|error| format!("warning: this cannot be undone: {error:#}")),
-    );
+    match prepare_undo(chosen, latest_ms) {
+        Ok(()) => chosen.note_undo_of_load(os::clock::wall()),
+        Err(error) => term::note(&format!("warning: this cannot be undone: {error:#}")),
+    }
     // A server from an image may be newer than any layer.
     let major = chosen.tool(Tool::Summary).ok().and_then(|summary| summary.major_version());
     let is_older = major.is_some_and(|major| major < PostgresServer::DEFAULT.major);

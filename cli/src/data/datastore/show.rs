@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::controller::{self as endpoints, DatastoreChange, DatastoreStatus, Rows, Tool};
+use os::clock::WallTime;
 use types::datastore::Cause;
 
 use super::chosen::Chosen;
@@ -18,8 +19,28 @@ const CHANGE_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(20);
 impl Chosen<'_> {
     /// Request a change, and wait for it.
     pub(super) fn change(&self, doing: &str, change: &DatastoreChange) -> Result<()> {
+        self.change_with(doing, change, &[]).map(drop)
+    }
+
+    /// Go back to a time. `kept_at` is the latest time that the archive has of the present data, if this is to be undoable.
+    pub(super) fn go_back(&self, time: WallTime, kept_at: Option<WallTime>) -> Result<()> {
+        let query: &[_] = if kept_at.is_some() { &[("back_up", "1")] } else { &[] };
+        let restore = DatastoreChange::Restore(time.to_string());
+        let view = self.change_with(&format!("Going back to {time}"), &restore, query)?;
+        if let Some(kept_at) = kept_at {
+            self.note_undo(WallTime::from_unix_millis(view.undo_ms(kept_at.unix_millis())));
+        }
+        Ok(())
+    }
+
+    fn change_with(
+        &self,
+        doing: &str,
+        change: &DatastoreChange,
+        query: &[(&str, &str)],
+    ) -> Result<types::datastore::View> {
         let patient = self.controller.clone().timeout(Some(CHANGE_TIMEOUT));
-        let begun = patient.call(&endpoints::DATASTORE_CHANGE, &path(&self.resource), change)?;
+        let begun = patient.call_query(&endpoints::DATASTORE_CHANGE, &path(&self.resource), query, change)?;
         let follower = self.follower(change);
         term::step(doing);
         let restarts = begun.deployment.is_some_and(|deployment| !deployment.status.is_final());
@@ -49,7 +70,10 @@ impl Chosen<'_> {
         if matches!(change, DatastoreChange::Set(_)) && ended.view.primary().is_none() {
             term::note("warning: the settings are saved, but no primary is running; the next one applies them");
         }
-        if self.context.format == Format::Json { term::json(&ended) } else { Ok(()) }
+        if self.context.format == Format::Json {
+            term::json(&ended)?;
+        }
+        Ok(ended.view)
     }
 
     /// A restore replaces data, so an interruption withdraws it unless it has begun.

@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use api::controller::{self as endpoints, DatastoreChange, Rows, Tool};
+use api::controller::{self as endpoints, Rows, Tool};
 use clap::Args;
 use os::clock::WallTime;
 use types::Fault;
@@ -128,17 +128,24 @@ impl Chosen<'_> {
         Ok(())
     }
 
-    /// Back up the current data, and return the command that brings it back.
-    fn prepare_undo(&self, undo: Undo) -> Result<Option<String>> {
+    /// Back up the current data, and return the time that brings it back.
+    fn prepare_undo(&self, undo: Undo) -> Result<Option<WallTime>> {
         if undo.no_backup {
             return Ok(None);
         }
         let advice = "the data was not backed up, so nothing was changed; --no-backup continues without a backup";
         let created = self.back_up_for_undo().inspect_err(|_| term::note(advice))?;
+        Ok(end_times(&created).next())
+    }
+
+    pub(super) fn note_undo(&self, ended: WallTime) {
         let target = self.target();
-        Ok(end_times(&created)
-            .next()
-            .map(|ended| format!("undo: slipway {} restore --at {ended} {target} --yes", self.command())))
+        term::note(&format!("undo: slipway {} restore --at {ended} {target} --yes", self.command()));
+    }
+
+    pub(super) fn note_undo_of_load(&self, time: WallTime) {
+        self.note_undo(time);
+        term::note("the app keeps running, and that undo also drops its writes after that time");
     }
 
     pub(super) fn rollback(&self, args: &Rollback) -> Result<()> {
@@ -160,10 +167,7 @@ impl Chosen<'_> {
             confirm(&format!("undoing all writes to {} since {time}", self.name()), self.app.name.as_str())?;
         }
         self.admit_restore(time)?;
-        let undo = self.prepare_undo(args.undo)?;
-        self.change(&format!("Going back to {time}"), &DatastoreChange::Restore(time.to_string()))?;
-        undo.iter().for_each(|undo| term::note(undo));
-        Ok(())
+        self.go_back(time, self.prepare_undo(args.undo)?)
     }
 
     /// Run a client script that writes a dump to standard output.
@@ -195,7 +199,9 @@ impl Chosen<'_> {
         load.consent.confirm_beside_input(&doing, self.app.name.as_str())?;
         self.announce("before_load")?;
         // Printed first, because it is needed most after an interruption.
-        self.prepare_undo(load.undo)?.iter().for_each(|undo| term::note(undo));
+        if let Some(ended) = self.prepare_undo(load.undo)? {
+            self.note_undo_of_load(ended);
+        }
         self.client(script.trim_end(), passed)
     }
 }

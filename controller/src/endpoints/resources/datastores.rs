@@ -83,7 +83,8 @@ pub(crate) fn change(
         let mut wanted = view.wanted.clone();
         let request = |action| {
             is_idle(controller, &view)?;
-            Ok::<_, ApiError>(Request { serial: view.wanted.request.map_or(1, |last| last.serial + 1), action })
+            let serial = view.wanted.request.map_or(1, |last| last.serial + 1);
+            Ok::<_, ApiError>(Request { serial, action, backs_up: call.flag("back_up") })
         };
         match asked {
             DatastoreChange::Set(settings) => {

@@ -235,6 +235,7 @@ fn roll_back(task: &Task<'_>, app: &App, id: &str, at_ms: u64) -> Result<()> {
     let serial = wanted.request.map_or(1, |last| last.serial + 1);
     let serial = task.recall(id).and_then(|known| known.parse().ok()).unwrap_or(serial);
     task.remember(id, &serial.to_string())?;
+    let undo_key = format!("{id}/undo");
     if wanted.request.is_none_or(|last| last.serial < serial) {
         let path = [wanted.kind.as_str(), id];
         let ends_ms = |tool| {
@@ -249,17 +250,22 @@ fn roll_back(task: &Task<'_>, app: &App, id: &str, at_ms: u64) -> Result<()> {
             undo_ms = ends_ms(Tool::Backup)?.max().unwrap_or_else(now_ms);
         }
         task.step(&format!("Restoring datastore {} as of {}", wanted.name, time(reached_ms)))?;
-        let undo = in_place(wanted.kind).replace("TIME", &time(undo_ms).to_string());
-        task.step(&format!("To undo that: {undo} --app {} --resource {id:.8} --yes", app.name))?;
-        task.controller().call(
+        task.remember(&undo_key, &undo_ms.to_string())?;
+        task.controller().call_query(
             &endpoints::DATASTORE_CHANGE,
             &path,
+            &[("back_up", "1")],
             &DatastoreChange::Restore(time(at_ms).to_string()),
         )?;
     }
     let refusal =
         task.wait(|| Ok(view()?.state.filter(|state| state.answered >= serial).map(|state| state.refusal)))?;
-    refusal.map_or(Ok(()), |why| Err(Fault::DatastoreFailed.error(format!("datastore {}: {why}", wanted.name))))
+    if let Some(why) = refusal {
+        return Err(Fault::DatastoreFailed.error(format!("datastore {}: {why}", wanted.name)));
+    }
+    let Some(before_ms) = task.recall(&undo_key).and_then(|known| known.parse().ok()) else { return Ok(()) };
+    let undo = in_place(wanted.kind).replace("TIME", &time(view()?.undo_ms(before_ms)).to_string());
+    task.step(&format!("To undo that: {undo} --app {} --resource {id:.8} --yes", app.name))
 }
 
 /// The release that the app had, or a copy with the current credentials if a resource was rotated after the backup.

@@ -198,6 +198,9 @@ pub struct Report {
     /// The reason why its last search for damage could not run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_error: Option<String>,
+    /// The time, in Unix milliseconds, that has every write which its last restore has replaced. A restore to it undoes that one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undo_ms: Option<u64>,
     /// The work that a change of its status waits for, completing the sentence "it waits for ...".
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
@@ -309,6 +312,12 @@ impl View {
             && !report.damaged
             && self.serving().is_some();
         (is_planned && can_read && report.checked_revision? < self.wanted_revision).then_some(report.id)
+    }
+
+    /// The time that undoes the last restore: that which a member reports, or else `before_ms`, at which it was requested.
+    #[must_use]
+    pub fn undo_ms(&self, before_ms: u64) -> u64 {
+        self.members.values().filter_map(|member| member.report.undo_ms).fold(before_ms, u64::max)
     }
 
     /// Whether a member copies or reads all data, or applies a backlog, which takes a time that grows with them.

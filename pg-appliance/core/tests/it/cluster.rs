@@ -171,7 +171,7 @@ impl Cluster {
 
     pub(crate) fn ask(&mut self, action: Action) {
         if self.view.open_request().is_none() {
-            self.view.wanted.request = Some(Request { serial: self.view.revision, action });
+            self.view.wanted.request = Some(Request { serial: self.view.revision, action, backs_up: false });
         }
     }
 

@@ -14,6 +14,7 @@ use crate::scenario::pg::{Database, PATIENCE};
 use crate::{Cluster, Hosts, say};
 
 mod damage;
+mod logs;
 mod ordinary;
 mod states;
 mod subject;
@@ -23,7 +24,7 @@ pub use subject::Subject;
 use subject::now_s;
 
 /// The steps after the growth to three hosts, in the order of a whole life.
-pub const STEPS: [&str; 13] = [
+pub const STEPS: [&str; 14] = [
     "sync",
     "restart",
     "reboot",
@@ -37,6 +38,7 @@ pub const STEPS: [&str; 13] = [
     "single",
     "large",
     "standard",
+    "logs",
 ];
 
 /// One loss of a primary's host.
@@ -130,6 +132,9 @@ impl Life {
         if step == "damage" {
             return self.damage_syncs(1, 1);
         }
+        if step == "logs" {
+            return self.fill_logs();
+        }
         if step == "sync" {
             return self.lose_syncs();
         }
@@ -155,16 +160,7 @@ impl Life {
                     subject.check_fork(host, &fork, began_s);
                     fork.remove(host);
                 }
-                "restore" => {
-                    let began_s = now_s();
-                    subject.run(host, &["backups", "create"]);
-                    let at = os::clock::wall().to_string();
-                    // The second follows at once, as an undo does.
-                    for _ in 0..2 {
-                        subject.run(host, &["restore", "--at", &at, "--yes"]);
-                    }
-                    subject.forgive(began_s, now_s());
-                }
+                "restore" => subject.restore_and_undo(host),
                 other => panic!("there is no step {other}: {STEPS:?}"),
             }
         }

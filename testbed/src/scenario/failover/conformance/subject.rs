@@ -215,11 +215,26 @@ impl Subject {
         assert!(lost.is_empty(), "the fork of {} lacks {} writes: {:?}", self.database.app, lost.len(), lost[0]);
     }
 
-    /// Accept the loss of the writes in a stretch of time, as a restore asks for it.
-    pub(super) fn forgive(&mut self, from_s: f64, until_s: f64) {
-        let within =
-            self.writes().into_iter().filter(|write| write.acknowledged_s >= from_s && write.sent_s <= until_s);
-        self.forgiven.extend(within.map(|write| write.name));
+    /// Go back to a backup, and run the printed undo at once. Only the writes to the restored data may be lost.
+    pub(super) fn restore_and_undo(&mut self, host: &Cluster) {
+        self.run(host, &["backups", "create"]);
+        let at = os::clock::wall().to_string();
+        let at_s = now_s();
+        self.await_write(host, at_s);
+        let restored = shell::run(&mut self.command(host, &["restore", "--at", &at, "--yes"]));
+        let Some((_, undo)) = restored.stderr.split_once("undo: ") else {
+            panic!("{restored}\n{}", self.database.story(host));
+        };
+        let read_s = now_s();
+        let primary = self.database.view(host).unwrap().primary().unwrap().address.clone();
+        let names = testkit::wait_until("the restored data", PATIENCE, || self.names(host, &self.database, &primary));
+        self.run(host, &["restore", "--at", undo.split(' ').nth(4).unwrap(), "--yes"]);
+        let undone_s = now_s();
+        for write in self.writes().into_iter().filter(|write| write.sent_s > at_s && write.sent_s <= undone_s) {
+            if write.acknowledged_s >= read_s || names.contains(&write.name) {
+                self.forgiven.extend([write.name]);
+            }
+        }
     }
 
     /// Check that every acknowledged write is there, and reaches each standby. After a failover Redis may lack a second of them.
