@@ -160,6 +160,7 @@ fn prepare(dir: &Path) -> Result<Shim, ShimError> {
         linger_until: None,
         leases: lease::Watch::new(plan.leases.clone()),
         lease_check_at: (!plan.leases.is_empty()).then_some(now),
+        has_lost_lease: false,
         plan,
     })
 }
@@ -202,6 +203,8 @@ struct Shim {
     linger_until: Option<Instant>,
     leases: lease::Watch,
     lease_check_at: Option<Instant>,
+    /// Whether the job was killed because a lease had ended. That is no crash.
+    has_lost_lease: bool,
 }
 
 /// Bytes of output read at once.
@@ -257,6 +260,7 @@ impl Shim {
             Some(now.after(left.filter(|left| !left.is_zero()).unwrap_or(lease::POLL).min(lease::POLL)));
         if left == Some(Duration::ZERO) && self.session(JOB).is_some_and(|job| job.program.signal(libc::SIGKILL)) {
             self.lease_check_at = None;
+            self.has_lost_lease = true;
             self.note(
                 "killing the job: its volume has a standby, and this host has lost contact with the store's majority",
             );

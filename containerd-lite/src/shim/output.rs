@@ -104,6 +104,9 @@ impl Shim {
         if let DownReason::Signaled { oom: true, limit_bytes, .. } = &mut reason {
             *limit_bytes = self.plan.memory_bytes;
         }
+        if self.has_lost_lease {
+            reason = DownReason::Lost;
+        }
         let wall_ms = os::clock::wall().unix_millis();
         let mut records = Vec::new();
         self.lines.finish(wall_ms, &mut records);

@@ -211,7 +211,7 @@ pub struct ProcessCondition {
     /// The number of jobs waiting for a host.
     #[serde(default)]
     pub blocked: u32,
-    /// A human-readable reason why no host can run them.
+    /// A human-readable reason why no host can run them. If none is blocked, the fault of a host for which the last one has failed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// Consecutive crashes without a stable period between them.
@@ -223,6 +223,14 @@ pub struct ProcessCondition {
     /// Time of the last crash, in Unix milliseconds; 0 if unknown.
     #[serde(default)]
     pub crashed_ms: u64,
+}
+
+impl ProcessCondition {
+    /// The fault of a host for which the last job has failed, if the next one waits out a backoff.
+    #[must_use]
+    pub fn host_fault(&self) -> Option<crate::Fault> {
+        if self.blocked > 0 { None } else { crate::Fault::stamped(&self.reason) }
+    }
 }
 
 /// A command that runs on a schedule, on request, or both. Each run has one or more shards.

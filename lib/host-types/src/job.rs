@@ -557,6 +557,12 @@ impl DownReason {
         }
     }
 
+    /// The fault, if the job has failed for the state of its host's disk. No release of the app would have done better.
+    #[must_use]
+    pub fn host_fault(&self) -> Option<Fault> {
+        self.fault().filter(|fault| matches!(fault, Fault::DiskFull | Fault::InodesExhausted | Fault::VolumeMissing))
+    }
+
     /// The reason for display, with its code for `slipway explain` if it has one.
     #[must_use]
     pub fn told(&self) -> String {

@@ -5,16 +5,35 @@ use core::time::Duration;
 use stdx::Instant;
 
 use crate::cell::Crashes;
-use crate::limits::{FREE_RESTARTS, RESTART_WAIT_MAX};
+use crate::limits::{FREE_RESTARTS, HOST_FAULT_WAIT_MAX, RESTART_WAIT_MAX};
 
 /// The wait after the last of `crashes` in a group of `wanted` jobs. Ten jobs that crash once are one round, not ten.
 pub(crate) fn wait(crashes: Crashes, wanted: u32) -> Duration {
     let rounds = crashes.count.div_ceil(wanted.max(1));
     let Some(slow) = rounds.checked_sub(FREE_RESTARTS + 1) else { return Duration::ZERO };
-    Duration::from_secs(1 << slow.min(16)).min(RESTART_WAIT_MAX)
+    let longest = if crashes.host_fault.is_some() { HOST_FAULT_WAIT_MAX } else { RESTART_WAIT_MAX };
+    Duration::from_secs(1 << slow.min(16)).min(longest)
 }
 
 /// When the next restart is due.
 pub(crate) fn due(crashes: Crashes, wanted: u32) -> Instant {
     crashes.last.map_or(Instant::START, |last| last.after(wait(crashes, wanted)))
+}
+
+#[cfg(test)]
+mod tests {
+    use host_types::Fault;
+
+    use super::*;
+
+    #[test]
+    fn wait_is_short_while_the_last_failure_is_the_hosts() {
+        let mut crashes = Crashes::default();
+        for ended_ms in 1..=20 {
+            crashes.add(Instant::START, ended_ms, Some(Fault::DiskFull));
+        }
+        assert_eq!(wait(crashes, 1), HOST_FAULT_WAIT_MAX);
+        crashes.add(Instant::START, 21, None);
+        assert_eq!(wait(crashes, 1), RESTART_WAIT_MAX);
+    }
 }

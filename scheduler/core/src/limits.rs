@@ -31,6 +31,9 @@ pub const FREE_RESTARTS: u32 = 5;
 /// The longest wait between a crash and the next start.
 pub const RESTART_WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// The longest wait after a failure that the job's host has caused. The job is due as soon as the disk is freed, or its volume has moved.
+pub const HOST_FAULT_WAIT_MAX: Duration = Duration::from_secs(4);
+
 /// Time without a crash after which the crash count resets.
 pub const STABLE_AFTER: Duration = Duration::from_mins(5);
 

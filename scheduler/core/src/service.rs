@@ -100,7 +100,8 @@ fn members<'a>(draft: &mut Draft<'a>, target: &Target<'_>) -> Members<'a> {
         if is_over(claim) {
             let crashed = claim.stop.is_none() && claim.down.as_deref() != Some(&host_types::job::DownReason::Lost);
             if crashed {
-                members.crashes.add(claim.phase_since, claim.ended_ms);
+                let host_fault = claim.down.as_deref().and_then(host_types::job::DownReason::host_fault);
+                members.crashes.add(claim.phase_since, claim.ended_ms, host_fault);
                 members.crashed.push(claim);
             }
             let steps = draft.end_steps(claim, Ending::Down, Why::Ended);
@@ -460,9 +461,13 @@ fn trouble(target: &Target<'_>, want: &Want, members: &Members<'_>, gap: &Gap, t
     }
     let Some(release) = target.key.release.clone() else { return };
     let wait = crash::wait(members.crashes, want.count);
+    let reason = match members.crashes.host_fault {
+        Some(fault) if gap.blocked == 0 => fault.stamp("its host cannot run it"),
+        _ => gap.reason.clone(),
+    };
     let trouble = ProcessCondition {
         blocked: gap.blocked,
-        reason: gap.reason.clone(),
+        reason,
         crashes: members.crashes.count,
         crashed_ms: members.crashes.last_ms,
         backoff_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),

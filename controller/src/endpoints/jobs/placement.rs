@@ -33,6 +33,14 @@ pub(crate) fn why(controller: &Controller, call: &Call) -> Result<Vec<Decision>,
     for job in meant {
         let Some(host) = &job.host_id else {
             told.push(waits(job));
+            // The end of its predecessor is why it waits.
+            let is_before = |one: &&EndedJob| one.process_type == job.process_type && one.release == job.release;
+            if job.restarts > 0
+                && let Some(last) = ended.iter().filter(is_before).max_by_key(|one| one.ended_ms)
+                && told.iter().all(|one| one.job != name(&last.process_type, &last.job))
+            {
+                of_ended(last, &mut told);
+            }
             continue;
         };
         let key = [host.as_str(), job.id.as_str()];

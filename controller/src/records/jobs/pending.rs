@@ -53,6 +53,9 @@ fn job(
     let uuid = uuid_of(&format!("{}/{}/{process_type}/{nth}", app.id, formation.release));
     let (state, reason) = match trouble {
         Some(trouble) if trouble.blocked > 0 => ("blocked", trouble.reason.clone()),
+        Some(trouble) if trouble.host_fault().is_some() => {
+            ("pending", format!("{}; tried {} times", trouble.reason, trouble.crashes))
+        }
         Some(trouble) => {
             let wait = trouble.backoff_ms.div_ceil(1000);
             let text = format!("exited {} times; restarts {wait} s after the last exit", trouble.crashes);

@@ -21,7 +21,7 @@ use crate::limits::{
 
 pub(super) fn check(seen: &Observation, report: &mut Report) {
     match (&seen.objects, &seen.crashes) {
-        (Some(objects), Some(crashes)) => crash_history(objects, crashes, seen.cluster.hosts.len(), report),
+        (Some(objects), Some(crashes)) => crash_history(seen, objects, crashes, report),
         _ => report.skip("crash/"),
     }
     let apps = seen.objects.iter().flat_map(|objects| &objects.apps);
@@ -109,11 +109,30 @@ fn scheduling(
         }
     }
     let id = format!("crash/{key}");
-    if condition.backoff_ms > 0 && !report.has(&id) {
-        let evidence = format!("{process} has ended {} times in a row", condition.crashes);
-        let found = Found::new(id, Fault::CrashLoop, subject, Critical, &evidence);
-        report.add(found.next(crash_advice(name, process_type)).effect_if(is_effect));
+    if condition.backoff_ms == 0 || report.has(&id) {
+        return;
     }
+    let found = match condition.host_fault() {
+        Some(code) => {
+            let evidence = format!("{process} does not start: {}", condition.reason);
+            Found::new(id, code, subject, Critical, &evidence).next(host_advice(name, code))
+        }
+        None => {
+            let evidence = format!("{process} has ended {} times in a row", condition.crashes);
+            Found::new(id, Fault::CrashLoop, subject, Critical, &evidence).next(crash_advice(name, process_type))
+        }
+    };
+    report.add(found.effect_if(is_effect));
+}
+
+/// The advice for jobs that fail for the disk of their host.
+fn host_advice(app: &str, code: Fault) -> String {
+    if code == Fault::VolumeMissing {
+        return code.entry().todo.join("; ");
+    }
+    format!(
+        "free space on that host, or `slipway volume move NAME --app {app}` takes a volume and its jobs to another, and loses nothing"
+    )
 }
 
 /// Add the condition of jobs whose volume is on a host that cannot run them, with the advice that loses least.
@@ -154,7 +173,8 @@ fn crash_advice(app: &str, process_type: &str) -> String {
     )
 }
 
-fn crash_history(objects: &Objects, crashes: &[Crash], hosts: usize, report: &mut Report) {
+fn crash_history(seen: &Observation, objects: &Objects, crashes: &[Crash], report: &mut Report) {
+    let (hosts, jobs_up) = (seen.cluster.hosts.len(), seen.jobs_up.as_ref());
     let mut groups: BTreeMap<(&AppId, &ProcessType), Vec<&Crash>> = BTreeMap::new();
     for crash in crashes {
         let is_current = |app: &AppState| {
@@ -164,11 +184,17 @@ fn crash_history(objects: &Objects, crashes: &[Crash], hosts: usize, report: &mu
             groups.entry((&crash.app, &crash.process_type)).or_default().push(crash);
         }
     }
-    for ((id, process_type), crashes) in groups {
+    for ((id, process_type), mut crashes) in groups {
         let app = objects.apps[id].name.as_str();
         let subject = objects.subject("process", format!("{app}/{process_type}"), Some(id));
         let process = objects.apps[id].running[process_type];
         let jobs = process.count as usize * if process.is_omni { hosts } else { 1 };
+        // A job that is up again on a mended or another host says more than the failures before it.
+        let is_up =
+            jobs_up.and_then(|up| up.get(&(id.clone(), process_type.clone()))).is_some_and(|up| *up as usize >= jobs);
+        if is_up {
+            crashes.retain(|crash| crash.reason.host_fault().is_none());
+        }
         if let Some(found) = of_crashes(app, subject, &crashes, jobs, report.now_ms) {
             let is_explained = report.has(&format!("datastore/{id}"));
             report.add(found.effect_if(is_explained));
@@ -196,6 +222,7 @@ fn of_crashes(app: &str, subject: Subject, crashes: &[&Crash], jobs: usize, now_
             )
         }
         Some(code @ Fault::HostOutOfMemory) => code.entry().todo.join("; "),
+        Some(code) if crash.reason.host_fault().is_some() => host_advice(app, code),
         _ => crash_advice(app, crash.process_type.as_str()),
     };
     let is_early = |crash: &Crash| crash.ran_ms <= CRASH_GAP_MS_MAX;
@@ -203,9 +230,8 @@ fn of_crashes(app: &str, subject: Subject, crashes: &[&Crash], jobs: usize, now_
     if rounds >= CRASHES_MIN && series.iter().any(|crash| is_early(crash) && age_ms(crash) <= quiet_ms) {
         let evidence =
             format!("{process} has ended {} times, last at {}: {}", series.len(), time(last.ended_ms), last.reason);
-        return Some(
-            Found::new(id, Fault::CrashLoop, subject, Critical, &evidence).next(advice(last)).since(series[0].ended_ms),
-        );
+        let code = last.reason.host_fault().unwrap_or(Fault::CrashLoop);
+        return Some(Found::new(id, code, subject, Critical, &evidence).next(advice(last)).since(series[0].ended_ms));
     }
     let killed = series.iter().rfind(|crash| is_for_memory(crash) && age_ms(crash) <= OOM_MS)?;
     let evidence = format!("a job of {process} ended at {}: {}", time(killed.ended_ms), killed.reason);

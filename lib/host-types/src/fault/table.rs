@@ -509,7 +509,7 @@ faults! {
         /// The host's disk is full.
         DiskFull = "disk_full", DiskFull,
             "Free space is below the platform's reserve. Running jobs continue, but nothing new starts.",
-            ["free or add space on that disk; docs/disks.md lists the data that can be deleted"];
+            ["free or add space on that disk; docs/disks.md lists the data that can be deleted; `slipway volume move NAME` takes a volume and its jobs to another host"];
         /// The backup is damaged or unreadable.
         BackupDamaged = "backup_damaged", Validation,
             "The file was truncated or modified, is not a backup, or uses a newer format. Nothing was restored from it.",

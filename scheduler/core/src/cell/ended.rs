@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use host_types::host::{ENDED_PER_APP_MAX, EndCause, EndedJob};
 use host_types::job::DownReason;
-use host_types::{AppId, JobId, ProcessType, ReleaseId};
+use host_types::{AppId, Fault, JobId, ProcessType, ReleaseId};
 use stdx::Instant;
 
 use super::claims::GroupKey;
@@ -22,18 +22,23 @@ pub struct Crashes {
     pub last: Option<Instant>,
     /// The time of the last crash, in Unix milliseconds.
     pub last_ms: u64,
+    /// The [fault of its host](DownReason::host_fault) that has caused the last one.
+    pub host_fault: Option<Fault>,
 }
 
 impl Crashes {
     /// Count one more, which ended at `ended_ms` and was learnt of at `now`.
-    pub(crate) fn add(&mut self, now: Instant, ended_ms: u64) {
+    pub(crate) fn add(&mut self, now: Instant, ended_ms: u64, host_fault: Option<Fault>) {
         let gap = Duration::from_millis(ended_ms.saturating_sub(self.last_ms));
         if gap >= STABLE_AFTER {
             self.count = 0;
         }
         self.count = self.count.saturating_add(1);
         self.last = Some(self.last.map_or(now, |last| last.max(now)));
-        self.last_ms = self.last_ms.max(ended_ms);
+        if ended_ms >= self.last_ms {
+            self.last_ms = ended_ms;
+            self.host_fault = host_fault;
+        }
     }
 }
 
@@ -47,6 +52,7 @@ struct Record {
     release: Option<ReleaseId>,
     process_type: ProcessType,
     crash: bool,
+    host_fault: Option<Fault>,
     restart_of: Option<JobId>,
     restarts: u32,
     learnt: Instant,
@@ -64,6 +70,7 @@ impl Ended {
             release: ended.release.clone(),
             process_type: ended.process_type.clone(),
             crash: is_crash(ended.cause, &ended.reason),
+            host_fault: ended.reason.host_fault(),
             restart_of: ended.history.restart_of.clone(),
             restarts: ended.history.restarts,
             learnt: now,
@@ -89,7 +96,7 @@ impl Ended {
         let mut crashes = Crashes::default();
         for ((ended_ms, _), record) in self.apps.get(&key.app).into_iter().flatten() {
             if record.crash && record.release == key.release && record.process_type == key.process_type {
-                crashes.add(record.learnt, *ended_ms);
+                crashes.add(record.learnt, *ended_ms, record.host_fault);
             }
         }
         crashes

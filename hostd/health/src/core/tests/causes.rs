@@ -196,3 +196,26 @@ fn standby_with_a_backlog_is_a_condition_and_a_starting_member_says_what_it_wait
     report(&mut seen, 1).waits_for = Some("the recovery of its data".to_owned());
     assert!(check(&seen).found[0].condition.evidence.contains("m1 on one waits for the recovery of its data"));
 }
+
+#[test]
+fn job_that_fails_for_a_full_disk_is_no_crash_loop_and_needs_no_rollback() {
+    let full = || Fault::DiskFull.stamp("the disk is full");
+    let in_history = |seen: &mut Observation| crash(seen, &DownReason::Failed { reason: full() }, &[9, 8, 7, 6, 5, 4]);
+    let in_backoff = |seen: &mut Observation| {
+        let waits = ProcessCondition { crashes: 6, backoff_ms: 1_000, reason: full(), ..ProcessCondition::default() };
+        seen.cluster.trouble.insert("shop/web".to_owned(), waits);
+    };
+    for inject in [&in_history as &dyn Fn(&mut Observation), &in_backoff] {
+        let mut seen = healthy();
+        seen.jobs_up = None;
+        inject(&mut seen);
+        let found = &check(&seen).found[0].condition;
+        assert_eq!(found.code, Fault::DiskFull);
+        assert!(found.next.contains("slipway volume move") && !found.next.contains("rollback"), "{found:?}");
+    }
+    let is_up_again = |seen: &mut Observation| {
+        in_history(seen);
+        seen.jobs_up = Some([((id(SHOP), id("web")), 9)].into());
+    };
+    assert!(!alerting(is_up_again).contains(&Fault::DiskFull));
+}
