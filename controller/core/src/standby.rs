@@ -7,6 +7,12 @@ use core::time::Duration;
 
 use crate::datastore::REPLACE_AFTER;
 
+/// The time for which a copy stays on an unfit host. A build can fill a disk for a moment.
+const LEAVE_UNFIT_AFTER: Duration = Duration::from_secs(15);
+
+/// The time for which the source is awaited after a failure of both hosts. Machines that get their power back together boot at different speeds.
+const COMMON_START_WAIT: Duration = Duration::from_mins(1);
+
 /// The state of the host that has the volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
@@ -28,6 +34,8 @@ pub enum Target {
     None,
     /// It has been absent for this time.
     Absent(Duration),
+    /// It has been unfit for this time, as with a full disk, and another host is fit.
+    Unfit(Duration),
     /// It is present.
     Up,
 }
@@ -66,6 +74,7 @@ pub fn next(observed: &Observed) -> Step {
         // Without its source, a copy on an absent host may be the last one.
         (Source::Up, Target::None) if !observed.is_moving => Step::Place,
         (Source::Up, Target::Absent(time)) if !observed.is_moving && time >= REPLACE_AFTER => Step::Place,
+        (Source::Up, Target::Unfit(time)) if !observed.is_moving && time >= LEAVE_UNFIT_AFTER => Step::Place,
         _ => Step::Wait,
     }
 }
@@ -74,6 +83,13 @@ pub fn next(observed: &Observed) -> Step {
 #[must_use]
 pub fn loss(age: Duration, fenced_since: Duration) -> Duration {
     age.saturating_sub(fenced_since)
+}
+
+/// Whether an automatic promotion waits, because the copy's host has just started and has not heard from the source since. Both
+/// have failed then, and the source probably returns with all of its writes.
+#[must_use]
+pub fn awaits_source(age: Duration, target_uptime: Duration) -> bool {
+    target_uptime < age && target_uptime < COMMON_START_WAIT
 }
 
 #[cfg(test)]
@@ -87,7 +103,8 @@ mod tests {
         for source in
             [Source::Up, Source::Silent, Source::Fenced { since: SECOND }, Source::Fenced { since: 60 * SECOND }]
         {
-            for target in [Target::None, Target::Absent(SECOND), Target::Absent(REPLACE_AFTER), Target::Up] {
+            let left = [Target::None, Target::Absent(REPLACE_AFTER), Target::Unfit(LEAVE_UNFIT_AFTER)];
+            for target in left.into_iter().chain([Target::Absent(SECOND), Target::Unfit(SECOND), Target::Up]) {
                 for flags in 0..4 {
                     let observed = Observed {
                         source,
@@ -99,9 +116,7 @@ mod tests {
                     let promotes = source == Source::Fenced { since: 60 * SECOND }
                         && target == Target::Up
                         && observed.is_automatic;
-                    let places = source == Source::Up
-                        && !observed.is_moving
-                        && [Target::None, Target::Absent(REPLACE_AFTER)].contains(&target);
+                    let places = source == Source::Up && !observed.is_moving && left.contains(&target);
                     assert_eq!(
                         [Step::Promote, Step::Place].map(|step| next(&observed) == step),
                         [promotes, places],
@@ -110,6 +125,12 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn source_is_awaited_only_just_after_a_failure_of_both_hosts() {
+        let awaits = |(age, uptime): (u32, u32)| awaits_source(age * SECOND, uptime * SECOND);
+        assert_eq!([(28, 8), (12, 20), (90, 70)].map(awaits), [true, false, false]);
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! Executes the steps of [`controller_core::standby`]. Promotions have a thread of their own, so that no slow host delays them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::cell::{HOSTS, PRESENCE, VOLUMES};
 use api::host::{JobLayers, LAYERS_FETCH};
 use api::standbys::{LEASE_TTL, STANDBYS, Standby, VOLUME_LEASES};
-use controller_core::standby::{Observed, Source, Step, Target, loss, next};
+use controller_core::standby::{Observed, Source, Step, Target, awaits_source, loss, next};
 use stdx::Instant;
 use store_client::StoreClient;
 use store_client::table::Row;
@@ -130,17 +130,37 @@ pub(crate) fn promote(controller: &Controller) {
                 grace: Duration::from_secs(timeout_s.into()).saturating_sub(LEASE_TTL),
             };
             if next(&observed) == Step::Promote {
-                outcome = outcome.and(promote_one(controller, row, since.of(standby.from.as_str())));
+                outcome = outcome.and(promote_one(
+                    controller,
+                    row,
+                    since.of(standby.from.as_str()),
+                    target_uptime(store, standby)?,
+                ));
             }
         }
         outcome
     });
 }
 
-fn promote_one(controller: &Controller, row: &Row<Standby>, fenced_since: Duration) -> Result<(), ApiError> {
+/// The time since the daemon of the copy's host has started.
+fn target_uptime(store: &StoreClient, standby: &Standby) -> Result<Duration, ApiError> {
+    let Some(to) = &standby.to else { return Ok(Duration::MAX) };
+    let started_ms = HOSTS.get(store, &[to.as_str()])?.map_or(0, |row| row.value.started_ms);
+    Ok(Duration::from_millis(os::clock::wall().unix_millis().abs_diff(started_ms)))
+}
+
+fn promote_one(
+    controller: &Controller,
+    row: &Row<Standby>,
+    fenced_since: Duration,
+    target_uptime: Duration,
+) -> Result<(), ApiError> {
     let standby = &row.value;
     let accepted = Duration::from_secs(standby.max_loss_s.unwrap_or(0).into());
     let problem = match standbys::age(controller, standby) {
+        Ok(age) if awaits_source(age, target_uptime) => {
+            "its own host has just started too, so the volume's host gets a minute to return".to_owned()
+        }
         Ok(age) => match loss(age, fenced_since) {
             lost if lost <= accepted => match standbys::promote(controller, By::Platform, row, age) {
                 Err(error) if !error.retryable => error.message,
@@ -165,12 +185,17 @@ pub(crate) fn tend(controller: &Controller) {
     repeat(controller, "maintain standby volumes", TEND_EVERY, |rows, since| {
         let present = present_hosts(store)?;
         let hosts = HOSTS.list(store, &[])?.0;
+        let fit = hosts::fittest(store)?;
         first = (first + TENDED_MAX) % rows.len();
         let mut outcome = Ok(());
         for (at, row) in rows.iter().enumerate() {
             let standby = &row.value;
             let host = hosts.iter().map(|row| &row.value).find(|host| Some(&host.id) == standby.to.as_ref());
+            let is_unfit = |host: &HostId| !fit.contains(host) && fit.iter().any(|other| *other != standby.from);
             let target = match host.filter(|host| host.state != HostState::Draining || host.restarting) {
+                Some(host) if present.contains(&host.id) && is_unfit(&host.id) => {
+                    Target::Unfit(since.of(&format!("unfit/{}", host.id)))
+                }
                 Some(host) if present.contains(&host.id) => Target::Up,
                 Some(host) => Target::Absent(since.of(host.id.as_str())),
                 None => Target::None,
@@ -179,13 +204,15 @@ pub(crate) fn tend(controller: &Controller) {
             // `update` looks for a move, and only if there is a change.
             let observed = Observed { source, target, is_moving: false, is_automatic: false, grace: Duration::ZERO };
             if next(&observed) == Step::Place {
-                outcome = outcome.and(place(controller, row));
+                outcome = outcome.and(place(controller, row, &fit));
             }
             if (at + rows.len() - first) % rows.len() < TENDED_MAX {
-                let is_automatic = standby.max_loss_s.is_some() && (source, target) == (Source::Up, Target::Up);
+                let is_automatic = standby.max_loss_s.is_some()
+                    && source == Source::Up
+                    && matches!(target, Target::Up | Target::Unfit(_));
                 outcome = outcome.and(if is_automatic && standbys::has_lost_directory(store, standby)? {
                     // Its jobs may still be writing to the directory's files.
-                    promote_one(controller, row, Duration::ZERO)
+                    promote_one(controller, row, Duration::ZERO, Duration::MAX)
                 } else {
                     regroup(controller, row, rows, &observed)
                 });
@@ -195,7 +222,7 @@ pub(crate) fn tend(controller: &Controller) {
     });
 }
 
-fn place(controller: &Controller, row: &Row<Standby>) -> Result<(), ApiError> {
+fn place(controller: &Controller, row: &Row<Standby>, fit: &BTreeSet<HostId>) -> Result<(), ApiError> {
     let standby = &row.value;
     // The copy is all that is left of a volume that has lost its directory.
     if standby.to.is_some() && standbys::has_lost_directory(&controller.store, standby)? {
@@ -205,8 +232,11 @@ fn place(controller: &Controller, row: &Row<Standby>) -> Result<(), ApiError> {
     let preferred = standby
         .preferred_host
         .as_ref()
+        .filter(|host| fit.contains(*host))
         .and_then(|host| volume_moves::target(controller, &draft, Some(host.as_str())).ok());
     let placed = match preferred.map_or_else(|| volume_moves::target(controller, &draft, None), Ok) {
+        // No fit host can run its jobs.
+        Ok(to) if standby.to.as_ref() == Some(&to) => return Ok(()),
         Ok(to) => Standby { to: Some(to), epoch: standby.epoch + 1, problem: None, ..standby.clone() },
         Err(error) if error.retryable => return Err(error),
         // A copy on a draining or absent host is better than none.

@@ -56,7 +56,10 @@ pub(super) fn report(context: &Context, record: &VolumeMove, is_cancelled: bool)
     let text = match (record.phase, &record.error) {
         (MovePhase::Complete, None) if record.promoted_copy_ms.is_some() => {
             let time = os::clock::WallTime::from_unix_millis(record.promoted_copy_ms.unwrap_or(0));
-            let sequel = format!("if {} returns, its data becomes the snapshot before-promotion-NUMBER", record.from);
+            let sequel = format!(
+                "any data left on {} becomes the snapshot before-promotion-NUMBER while that host is up",
+                record.from
+            );
             format!("Promoted the standby of {names} on {}, with the data of {time}; {sequel}", record.to)
         }
         (MovePhase::Failed, _) if is_cancelled => format!("Cancelled the move; {names} stays on {}", record.from),

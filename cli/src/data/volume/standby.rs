@@ -60,6 +60,9 @@ fn names(standby: &Standby) -> String {
 pub(super) fn describe(status: &StandbyStatus) -> Vec<String> {
     let standby = &status.standby;
     let promotion = match standby.max_loss_s {
+        Some(loss_s) if status.report.lag_ms.is_none_or(|lag_ms| lag_ms > u64::from(loss_s) * 1_000) => {
+            format!("it is not promoted automatically until it is within {loss_s} s")
+        }
         Some(loss_s) => format!("it is promoted automatically within a loss of {loss_s} s"),
         None => format!("`slipway volume promote {}` promotes it", standby.name()),
     };
@@ -86,7 +89,7 @@ pub(super) fn describe(status: &StandbyStatus) -> Vec<String> {
     }
     lines.extend(standby.promoted.as_ref().map(|last| {
         let [at, copy] = [last.at_ms, last.copy_ms].map(WallTime::from_unix_millis);
-        format!("{} left {} by a promotion at {at}, with the data of {copy}", names(standby), last.from)
+        format!("{} was last replaced by a promotion at {at}, with the data of {copy}", last.from)
     }));
     lines
 }

@@ -62,7 +62,14 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
                 format!("the standby of volume {name} of {app} {state}{because}"),
             );
             let mut next = format!("`slipway volume --app {app}` shows its lag");
-            if status.has_source && status.has_target && status.report.lag_ms.is_some() {
+            let is_target_full = standby.to.as_ref().is_some_and(|to| {
+                report.get(&format!("host/{to}/disk")).is_some() || report.get(&format!("host/{to}/inodes")).is_some()
+            });
+            if status.has_source && is_target_full {
+                next = format!(
+                    "{next}; `slipway volume standby {name} --host HOST --app {app}` puts the copy on another host"
+                );
+            } else if status.has_source && status.has_target && status.report.lag_ms.is_some() {
                 next = format!(
                     "{next}; `slipway volume standby {name} --max-loss TIME --app {app}` lets it pause the jobs for up to 2 s, and lag by that time"
                 );
