@@ -193,9 +193,12 @@ pub(super) fn save(task: &Task<'_>, repository: &Repository, settings: &Settings
     let options = task.options;
     let alive = &|| task.check();
     let covered = volumes::covered(&options.store)?;
+    // An app that returns from the trash has the backups of its volumes again.
+    let deleted = api::objects::TRASH.select(&options.store, |row| Some(row.value).filter(|one| one.app.is_some()))?;
     for row in SAVED_VOLUMES.scan(&options.store) {
         let row = row?;
-        if covered.iter().all(|volume| volume.name.as_str() != row.id) {
+        let is_in_trash = deleted.iter().flat_map(|record| &record.volumes).any(|volume| volume.as_str() == row.id);
+        if !is_in_trash && covered.iter().all(|volume| volume.name.as_str() != row.id) {
             SAVED_VOLUMES.delete(&options.store, &[&row.id])?;
         }
     }
