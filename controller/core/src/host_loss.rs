@@ -237,7 +237,8 @@ pub fn shared_host(cluster: &Cluster, app: &AppName, part: &Part) -> Option<Loss
         count(host),
         part.hosts.len()
     );
-    let command = match cluster.hosts < part.hosts.len() {
+    // A member that is moving has two slots for a while.
+    let command = match cluster.hosts < usize::from(view.wanted.members) {
         true => ADD_HOST.to_string(),
         false => format!("slipway {} info --resource {} --app {app}", kind.engine().command, part.name),
     };

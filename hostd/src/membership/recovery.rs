@@ -21,7 +21,7 @@ pub(crate) mod fence;
 pub(crate) mod files;
 mod peers;
 
-pub use changes::{AffectedDatastore, Losses};
+pub use changes::{AffectedDatastore, AffectedVolume, Losses};
 pub use files::old_store;
 
 /// The work of a recovery on this host.

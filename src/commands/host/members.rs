@@ -188,6 +188,7 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
     let mut volumes = holdings::of_host(&store, host)?;
     // The primary has everything, and the controller creates another replica.
     volumes.retain(|volume| !volume.member.is_some_and(|member| member.is_replica));
+    volumes.retain(|volume| !volume.home.blank);
     let standbys = api::standbys::STANDBYS.select(&store, |row| Some(row.value))?;
     let has_copy =
         |held: &&holdings::Holding| standbys.iter().any(|one| one.to.is_some() && one.volumes.contains(&held.volume));
@@ -197,18 +198,28 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
             Fault::HostHasVolumes.error(format!("volumes on {host} have a standby that has not taken over: {copied}"));
         bail!(error.hint("`slipway volume promote NAME` starts their jobs on it"));
     }
+    let mut snapshots =
+        Vec::from_iter(volumes.iter().filter(|held| held.member.is_none()).map(|held| held.name.clone()));
+    if !is_here {
+        snapshots.extend(holdings::promoted_from(&store, host)?);
+    }
+    let snapshots = Vec::from_iter(snapshots.into_iter().into_set()).join(", ");
     let mut lost = Vec::from_iter(volumes.iter().filter(|held| !has_copy(held)).map(|held| held.name.clone()));
     for standby in standbys.iter().filter(|one| one.to.as_ref().is_some_and(|to| to.as_str() == host)) {
         if PRESENCE.get(&store, &[standby.from.as_str()])?.is_none() {
             lost.push(format!("the standby of {}, whose volume is on the silent {}", standby.name(), standby.from));
         }
     }
+    // The volumes of one item in the trash share its name.
+    lost.dedup();
     let volumes = lost.join(", ");
     if !volumes.is_empty() && !force {
         return Err(Fault::HostHasVolumes.error(format!("volumes on {host} would be lost: {volumes}")).into());
     }
     if !volumes.is_empty() {
-        consent.confirm(&format!("giving up the only copy of {volumes}"), host)?;
+        consent.confirm(&format!("giving up the only copy of {volumes}, with their snapshots"), host)?;
+    } else if !snapshots.is_empty() {
+        consent.confirm(&format!("giving up the snapshots and newer writes that {host} has of {snapshots}"), host)?;
     }
     if let Some(record) = record.filter(|_| is_here && !force) {
         await_voters(config, host)?;
@@ -249,6 +260,9 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
             "their jobs are blocked until you run `slipway volume restore NAME --from-backup` or `slipway volume decommission NAME`; \
              datastores are rebuilt from their backups",
         );
+    }
+    if !snapshots.is_empty() {
+        term::note(&format!("any snapshots that it had of {snapshots} are lost; a standby has none"));
     }
     term::note("it had the keys that seal config variables; if it is not yours any more: slipway secrets rotate");
     Ok(())

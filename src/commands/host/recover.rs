@@ -10,7 +10,7 @@ use clap::Args;
 use cli::support::{input, term};
 use hostd::config::Config;
 use hostd::datadir;
-use hostd::recovery::{self, AffectedDatastore, Losses, Plan, Remains, list};
+use hostd::recovery::{self, AffectedDatastore, AffectedVolume, Losses, Plan, Remains, list};
 use stdx::IntoTree as _;
 use store_client::StoreClient;
 use types::{Fault, HostId, VolumeName};
@@ -113,10 +113,12 @@ fn show_lead(config: &Config, followers: &BTreeSet<HostId>, lost: &BTreeMap<Host
     for datastore in &losses.datastores {
         term::out(&format!("Database  {}", describe(datastore)));
     }
-    for volume in &losses.volumes {
-        term::out(&format!(
-            "Volume    {volume}: NO COPY remains; its jobs wait until you restore or give up the volume"
-        ));
+    for AffectedVolume { title, standby } in &losses.volumes {
+        let fate = match standby {
+            Some(host) => format!("its STANDBY on {host} remains, and lacks the latest writes and the snapshots"),
+            None => "NO COPY remains; its jobs wait until you restore or give up the volume".to_owned(),
+        };
+        term::out(&format!("Volume    {title}: {fate}"));
     }
     if losses.deleted_volumes > 0 {
         term::out(&format!("Trash     deleted volumes of which no copy remains: {}", losses.deleted_volumes));
@@ -173,14 +175,26 @@ fn report(config: &Config) -> Result<()> {
         term::note(&format!("next, on {host}: slipway host recover"));
     }
     let apps = api::objects::APPS.select(&store, Some)?;
-    for row in VOLUMES.select(&store, Some)?.iter().filter(|row| !hosts.contains(&row.value.host)) {
+    let standbys = api::standbys::STANDBYS.select(&store, |row| Some(row.value))?;
+    for row in VOLUMES.select(&store, Some)?.iter().filter(|row| !hosts.contains(&row.value.host) && !row.value.blank) {
         let name = VolumeName::parse(&row.id)?;
         for app in apps.iter().map(|row| &row.value).filter(|app| name.is_of(&app.id)) {
-            let text = types::cell::lost_volume_message(name.within(&app.id), "has lost its host");
+            let short = name.within(&app.id);
+            let has_copy = |standby: &api::standbys::Standby| {
+                standby.volumes.contains(&name) && standby.to.as_ref().is_some_and(|to| hosts.contains(to))
+            };
+            let text = match standbys.iter().any(has_copy) {
+                true => format!(
+                    "`slipway volume promote {short}` starts its jobs on the standby, unless its --max-loss does so first"
+                ),
+                false => types::cell::lost_volume_message(short, "has lost its host"),
+            };
             term::note(&format!("next, in app {}: {text}", app.name));
         }
     }
-    term::note("next: add hosts with `slipway invite`, then standbys with `slipway pg set members=3`");
+    term::note(
+        "next: add hosts with `slipway invite`, and then `slipway doctor --protect` replicates the datastores and volumes again",
+    );
     if waited.is_none() {
         let text = format!("the cluster is recovered, but these datastores are not ready yet: {}", printed.join(", "));
         bail!(Fault::DatastoreNotReady.error(text).hint("`slipway log --app NAME` shows the progress of each"));

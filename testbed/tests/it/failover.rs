@@ -194,13 +194,14 @@ fn cluster_tells_of_a_standby_that_is_behind_or_waits_and_survives_two_faults() 
     let _ = volumes::protected(&hosts.hosts[other]);
     hosts.unplug(source);
     await_output(&hosts.hosts[other], "info --app notes", &["slipway volume promote data"]);
-    assert!(
-        run(&hosts.hosts[other], &format!("host remove {}", standby.from))
-            .stderr
-            .contains("standby that has not taken over")
-    );
+    // The advice comes when the host stops answering, which is before its lease ends.
+    await_output(&hosts.hosts[other], "host list", &[" down "]);
+    let refusal = run(&hosts.hosts[other], &format!("host remove {}", standby.from));
+    assert!(refusal.stderr.contains("standby that has not taken over"), "{refusal}");
     let _ = volumes::volume(&hosts.hosts[other], &["promote", "data", "--yes"]).ok();
     assert_eq!(volumes::last_note(&hosts.hosts[other], os::clock::now()).0, last);
+    let removal = run(&hosts.hosts[other], &format!("host remove {}", standby.from)).stderr;
+    assert!(removal.contains("any snapshots that it had of notes/data are lost"), "{removal}");
 }
 
 #[test]

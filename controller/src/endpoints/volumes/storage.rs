@@ -67,7 +67,12 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Storage, ApiE
     let app = controller.app(call.param(0))?.value;
     let homes: BTreeSet<HostId> = homes(controller, &app)?.into_iter().into_set();
     let rows = api::cell::volumes_of(&controller.store, &app.id)?;
-    let mut asked = homes.clone();
+    let mut asked = BTreeSet::new();
+    for host in &homes {
+        if !is_removed(controller, host)? {
+            asked.insert(host.clone());
+        }
+    }
     for host in rows.iter().flat_map(|(_, row)| &row.value.other_copies) {
         asked.extend(api::cell::PRESENCE.get(&controller.store, &[host.as_str()])?.map(|_| host.clone()));
     }
@@ -99,7 +104,8 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Storage, ApiE
         found.other_copies.extend(found.volumes.iter().filter(is_other).cloned());
         // A move leaves a copy on its source for a moment.
         found.volumes.retain(|one| one.name != name || one.host.as_ref().is_none_or(|host| *host == row.value.host));
-        if !row.value.is_disposable(&row.id) && (row.value.missing || is_removed(controller, &row.value.host)?) {
+        let has_data = !row.value.is_disposable(&row.id) && !row.value.blank;
+        if has_data && (row.value.missing || is_removed(controller, &row.value.host)?) {
             found.lost.push(name);
         }
     }

@@ -129,6 +129,8 @@ fn warnings(seen: &Observation, host: &HostId, status: &HostStatus, report: &mut
         let code = Fault::stamped(warning).unwrap_or(Fault::Unavailable);
         let evidence = format!("{host}: {warning}");
         report.add(match code {
+            // A host probes every ten seconds, and so reports one that was removed for a little longer.
+            Fault::HostsCutOff if names_only_removed_peers(seen, warning) => continue,
             Fault::HostsCutOff => {
                 let lost = absent_peer(seen, warning);
                 of_cluster(NETWORK, code, Critical, &evidence).effect_if(lost.is_some()).follows_loss_of(lost)
@@ -152,10 +154,20 @@ pub(super) fn crashing_app(warning: &str) -> &str {
     warning.split('/').next().unwrap_or_default()
 }
 
+/// The hosts whose paths a warning or a probe is about.
+fn peers(text: &str) -> Vec<&str> {
+    let after = ["do not reach those of ", "to a job on "].into_iter().flat_map(|words| text.split(words).skip(1));
+    after.filter_map(|rest| rest.split([':', ' ']).next()).collect()
+}
+
+fn names_only_removed_peers(seen: &Observation, warning: &str) -> bool {
+    let peers = peers(warning);
+    !peers.is_empty() && !seen.cluster.hosts.iter().any(|host| peers.contains(&host.id.as_str()))
+}
+
 /// One of the hosts whose paths a warning or a probe is about, if all of those are absent.
 fn absent_peer<'a>(seen: &'a Observation, text: &str) -> Option<&'a HostId> {
-    let after = ["do not reach those of ", "to a job on "].into_iter().flat_map(|words| text.split(words).skip(1));
-    let peers = Vec::from_iter(after.filter_map(|rest| rest.split([':', ' ']).next()));
+    let peers = peers(text);
     if !peers.iter().all(|peer| seen.is_absent(peer)) {
         return None;
     }

@@ -171,10 +171,14 @@ fn describe(view: &View, slot: u8) -> String {
         return format!("m{slot} on {host} waits for {work}");
     }
     let state = match (&member.report.trouble, member.report.status) {
-        (Some(error), _) => return format!("m{slot} on {host} has failed: {error}"),
+        (Some(error), _) => {
+            // A program's output ends with its error.
+            return format!("m{slot} on {host} has failed: {}", error.trim_end().lines().last().unwrap_or_default());
+        }
         (_, Status::Starting) => "is starting",
         (_, Status::Building) => "is copying data",
-        (_, Status::Following) => "is a standby",
+        (_, Status::Following) if member.report.full => "has a nearly full disk",
+        (_, Status::Following) => "is a standby that has not caught up",
         (_, Status::Detached) => "has no upstream",
         (_, Status::Holding | Status::Serving) => "waits for a synchronous replica",
         (_, Status::Stopped) => "is stopped",

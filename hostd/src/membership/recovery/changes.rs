@@ -30,10 +30,19 @@ type Changes = Vec<(String, Option<Vec<u8>>)>;
 pub struct Losses {
     /// The datastores that had members there.
     pub datastores: Vec<AffectedDatastore>,
-    /// The volumes of apps that were there, each described by its name, app and host.
-    pub volumes: Vec<String>,
+    /// The volumes of apps that were there.
+    pub volumes: Vec<AffectedVolume>,
     /// The number of volumes there that are in the trash.
     pub deleted_volumes: usize,
+}
+
+/// A volume that was on a lost host.
+#[derive(Debug)]
+pub struct AffectedVolume {
+    /// Its name, app and host.
+    pub title: String,
+    /// The remaining host that has its standby.
+    pub standby: Option<HostId>,
 }
 
 /// A datastore that had members on lost hosts.
@@ -125,16 +134,22 @@ pub(super) fn plan(copy: &MemberCopy, own: &HostId, kept: &BTreeSet<HostId>, now
         });
     }
     let apps = rows(copy, &objects::APPS)?;
+    let standbys = rows(copy, &api::standbys::STANDBYS)?;
     for volume in rows(copy, &cell::VOLUMES)?.iter().filter(|row| !kept.contains(&row.value.host)) {
         let name = VolumeName::parse(&volume.id)?;
         let is_slot = datastores.iter().any(|row| name.is_of(&row.value.app));
         if is_slot || volume.value.is_disposable(&volume.id) {
             changes.push((cell::VOLUMES.key(&[&volume.id]), None));
-        } else {
+        } else if !volume.value.blank {
             // The record stays, so that its jobs wait instead of starting with an empty volume.
             let host = &volume.value.host;
             match apps.iter().map(|row| &row.value).find(|app| name.is_of(&app.id)) {
-                Some(app) => losses.volumes.push(format!("{} of {}, on {host}", name.within(&app.id), app.name)),
+                Some(app) => {
+                    let copies = standbys.iter().filter(|row| row.value.volumes.contains(&name));
+                    let standby = copies.filter_map(|row| row.value.to.clone()).find(|to| kept.contains(to));
+                    let title = format!("{} of {}, on {host}", name.within(&app.id), app.name);
+                    losses.volumes.push(AffectedVolume { title, standby });
+                }
                 None => losses.deleted_volumes += 1,
             }
         }

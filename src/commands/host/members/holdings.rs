@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use api::cell::VOLUMES;
-use api::objects::{APPS, TRASH};
+use api::objects::{APPS, TRASH, VOLUME_MOVES};
 use store_client::StoreClient;
 use types::VolumeName;
 use types::cell::VolumeHome;
@@ -50,6 +50,19 @@ pub(super) fn of_host(store: &StoreClient, host: &str) -> Result<Vec<Holding>> {
         found.push(Holding { volume, home: row.value, name, member: view.map(|view| member(view, host)) });
     }
     Ok(found)
+}
+
+/// The volumes whose standby took over from a host. Their snapshots stay on it until it returns.
+pub(super) fn promoted_from(store: &StoreClient, host: &str) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for record in VOLUME_MOVES.select(store, |row| Some(row.value))? {
+        if record.promoted_copy_ms.is_none() || record.from.as_str() != host {
+            continue;
+        }
+        let Some(app) = APPS.get(store, &[record.app.as_str()])? else { continue };
+        names.extend(record.volumes.iter().map(|volume| format!("{}/{}", app.value.name, volume.within(&record.app))));
+    }
+    Ok(names)
 }
 
 fn member(view: &View, host: &str) -> Member {
