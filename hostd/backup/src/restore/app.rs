@@ -236,6 +236,7 @@ fn roll_back(task: &Task<'_>, app: &App, id: &str, at_ms: u64) -> Result<()> {
     let serial = task.recall(id).and_then(|known| known.parse().ok()).unwrap_or(serial);
     task.remember(id, &serial.to_string())?;
     let undo_key = format!("{id}/undo");
+    let mut before_ms = task.recall(&undo_key).and_then(|known| known.parse().ok());
     if wanted.request.is_none_or(|last| last.serial < serial) {
         let path = [wanted.kind.as_str(), id];
         let ends_ms = |tool| {
@@ -251,6 +252,7 @@ fn roll_back(task: &Task<'_>, app: &App, id: &str, at_ms: u64) -> Result<()> {
         }
         task.step(&format!("Restoring datastore {} as of {}", wanted.name, time(reached_ms)))?;
         task.remember(&undo_key, &undo_ms.to_string())?;
+        before_ms = Some(undo_ms);
         task.controller().call_query(
             &endpoints::DATASTORE_CHANGE,
             &path,
@@ -263,7 +265,8 @@ fn roll_back(task: &Task<'_>, app: &App, id: &str, at_ms: u64) -> Result<()> {
     if let Some(why) = refusal {
         return Err(Fault::DatastoreFailed.error(format!("datastore {}: {why}", wanted.name)));
     }
-    let Some(before_ms) = task.recall(&undo_key).and_then(|known| known.parse().ok()) else { return Ok(()) };
+    // An earlier version has printed the command before its request.
+    let Some(before_ms) = before_ms else { return Ok(()) };
     let undo = in_place(wanted.kind).replace("TIME", &time(view()?.undo_ms(before_ms)).to_string());
     task.step(&format!("To undo that: {undo} --app {} --resource {id:.8} --yes", app.name))
 }
