@@ -374,8 +374,25 @@ fn attach(
     path: String,
 ) -> Result<()> {
     full(&app.id, name)?;
+    let volumes = controller.call(&endpoints::STORAGE, &[app.id.as_str()], &())?.volumes;
+    let host_of = |name: &str| volumes.iter().find(|one| one.name.within(&app.id) == name)?.host.as_ref();
     release::change(context, controller, app, options, &format!("attach {name} to {kind} at {path}"), |new| {
-        add_mount(new, app, (name, kind, &path))
+        add_mount(new, app, (name, kind, &path))?;
+        let Some(host) = host_of(name) else { return Ok(()) };
+        for other in release::process(new, kind)?
+            .volumes
+            .iter()
+            .filter(|one| !one.each_host)
+            .filter_map(|one| one.name.as_deref())
+        {
+            if let Some(other_host) = host_of(other).filter(|other_host| *other_host != host) {
+                let text = types::cell::split_volumes_message((other, other_host), (name, host));
+                return Err(Fault::VolumeElsewhere
+                    .error(text)
+                    .hint("nothing was changed; attach it again after that move"));
+            }
+        }
+        Ok(())
     })
 }
 

@@ -47,7 +47,11 @@ pub(crate) fn must_be_free(agent: &Agent, name: &VolumeName) -> Result<(), ApiEr
     let users = users(agent, name)?;
     let Some(spec) = users.first().map(|job| &job.claim.spec) else { return Ok(()) };
     let jobs = Vec::from_iter(users.iter().map(|job| format!("{} ({})", job.claim.spec.process_type, job.claim.job)));
-    Err(Fault::VolumeInUse.error(format!("volume {} is used by {}", name.within(&spec.app), jobs.join(", "))))
+    let error = Fault::VolumeInUse.error(format!("volume {} is used by {}", name.within(&spec.app), jobs.join(", ")));
+    if users.iter().all(|job| job.claim.stop.is_some()) {
+        return Err(error.hint("those jobs are stopping; try again when `slipway ps` has stopped listing them"));
+    }
+    Err(error)
 }
 
 pub(super) fn list(agent: &Agent, call: &Call) -> Result<Vec<Volume>, ApiError> {

@@ -505,6 +505,15 @@ impl VolumeHome {
     }
 }
 
+/// The explanation of two volumes of one job that are on different hosts. Each is given by its name within its app, and its host.
+#[must_use]
+pub fn split_volumes_message((first, first_host): (&str, &HostId), (other, other_host): (&str, &HostId)) -> String {
+    alloc::format!(
+        "a job can mount only volumes of one host, but {first} is on {first_host} and {other} on {other_host}; \
+         `slipway volume move {other} --host {first_host}` brings them together"
+    )
+}
+
 /// The explanation of a volume that has lost its directory or its host. `name` is its name within its app, and `fate`
 /// completes the sentence "volume NAME ...".
 #[must_use]

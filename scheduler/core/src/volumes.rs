@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 
 use host_types::Fault;
-use host_types::cell::{engine_without_log, lost_mount_message};
+use host_types::cell::{engine_without_log, lost_mount_message, split_volumes_message};
 use host_types::job::{JobSpec, VolumeMount};
 
 use crate::cell::{Availability, ClaimEntry, HostIx};
@@ -12,7 +12,15 @@ use crate::draft::Draft;
 
 /// The reason why a volume keeps a job from being placed on any host, if one does.
 pub(crate) fn blockage(draft: &Draft<'_>, spec: &JobSpec) -> Option<String> {
-    spec.volumes.iter().filter(|mount| !mount.each_host).find_map(|mount| blockage_of(draft, spec, mount))
+    let mounts = || spec.volumes.iter().filter(|mount| !mount.each_host);
+    if let Some(reason) = mounts().find_map(|mount| blockage_of(draft, spec, mount)) {
+        return Some(reason);
+    }
+    let mut homes =
+        mounts().filter_map(|mount| Some((mount.volume.within(&spec.app), draft.volume_home(&mount.volume)?)));
+    let first = homes.next()?;
+    let other = homes.find(|(_, host)| *host != first.1)?;
+    Some(Fault::VolumeElsewhere.stamp(&split_volumes_message(first, other)))
 }
 
 fn blockage_of(draft: &Draft<'_>, spec: &JobSpec, mount: &VolumeMount) -> Option<String> {

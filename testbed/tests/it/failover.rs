@@ -175,6 +175,24 @@ fn cluster_volume_outlives_the_loss_of_either_of_its_directories() {
     await_output(host, "--app notes volume", &["by a promotion"]);
     let _ = volumes::last_note(host, os::clock::now());
     volumes::check(host);
+    new_volumes_join_the_promoted_one(&hosts, standby.to.as_ref().unwrap().as_str());
+}
+
+/// Deleted volumes on other hosts do not attract a new one, and one that is on another host is not attached.
+fn new_volumes_join_the_promoted_one(hosts: &Hosts, home: &str) {
+    let host = &hosts.hosts[0];
+    let others = Vec::from_iter((0..3).map(|at| hosts.name(at)).filter(|name| name != home));
+    for other in &others {
+        let _ = volumes::volume(host, &["create", other, "--host", other]).ok();
+    }
+    let refused = volumes::volume(host, &["attach", &others[0], "web", "/other"]).failed();
+    assert!(refused.contains(&format!("slipway volume move {} --host {home}", others[0])), "{refused}");
+    for other in &others {
+        let _ = volumes::volume(host, &["delete", other]).ok();
+    }
+    let _ = volumes::volume(host, &["create", "beside"]).ok();
+    let listing = volumes::volume(host, &["list"]).ok();
+    assert!(listing.lines().any(|line| line.starts_with("beside") && line.contains(home)), "{listing}");
 }
 
 #[test]

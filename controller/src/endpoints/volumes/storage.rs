@@ -224,10 +224,13 @@ fn choose(controller: &Controller, app: &App, wanted: &str) -> Result<HostId, Ap
     let open = hosts.filter(|host| host.state == HostState::Up && present.contains(&host.id)).map(|host| host.id);
     let answers = ask_all(&controller.run_dir, open, ANSWER_MAX, |host| host.call(&host_api::STATUS, &[], &()));
     let mut others = api::cell::volumes_of(&controller.store, &app.id)?;
-    others.retain(|(_, row)| !row.value.unwanted && !row.value.is_disposable(&row.id));
+    // A deleted volume leaves a blank record on the host that it had.
+    others.retain(|(_, row)| !row.value.blank && !row.value.is_disposable(&row.id));
     let has_other = |host: &HostId| others.iter().any(|(_, row)| row.value.host == *host);
+    // A busy host may be slow to answer, and is still the only one on which a job can mount both.
+    let usable = answers.into_iter().filter(|(host, answer)| answer.is_ok() || has_other(host));
     let ranked =
-        answers.into_iter().filter_map(|(host, answer)| Some((has_other(&host), answer.ok()?.disk_free_bytes, host)));
+        usable.map(|(host, answer)| (has_other(&host), answer.map_or(0, |status| status.disk_free_bytes), host));
     ranked.max().map(|(_, _, host)| host).ok_or_else(|| Fault::NoHostOpen.error("no host can take a volume now"))
 }
 

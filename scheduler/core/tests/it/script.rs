@@ -377,7 +377,7 @@ fn refine<'a>(spec: &mut JobSpec, flag: &dyn Fn(&str) -> Option<&'a str>) {
             first_request: None,
         });
     }
-    if let Some(volume) = flag("volume") {
+    for volume in flag("volume").into_iter().flat_map(|volumes| volumes.split(',')) {
         spec.volumes.push(VolumeMount { volume: volume.parse().unwrap(), path: "/data".into(), each_host: false });
     }
 }
