@@ -142,9 +142,12 @@ pub(crate) fn promote(controller: &Controller) {
     });
 }
 
-/// The time since the daemon of the copy's host has started.
+/// The time since the daemon of the copy's host has started. It does not matter once the source was removed, and cannot return.
 fn target_uptime(store: &StoreClient, standby: &Standby) -> Result<Duration, ApiError> {
     let Some(to) = &standby.to else { return Ok(Duration::MAX) };
+    if HOSTS.get(store, &[standby.from.as_str()])?.is_none() {
+        return Ok(Duration::MAX);
+    }
     let started_ms = HOSTS.get(store, &[to.as_str()])?.map_or(0, |row| row.value.started_ms);
     Ok(Duration::from_millis(os::clock::wall().unix_millis().abs_diff(started_ms)))
 }

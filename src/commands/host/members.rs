@@ -214,7 +214,11 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
     lost.dedup();
     let volumes = lost.join(", ");
     if !volumes.is_empty() && !force {
-        return Err(Fault::HostHasVolumes.error(format!("volumes on {host} would be lost: {volumes}")).into());
+        let error = Fault::HostHasVolumes.error(format!("volumes on {host} would be lost: {volumes}"));
+        if is_here {
+            bail!(error);
+        }
+        bail!(error.hint(format!("bring {host} back; if it is lost for good, --force gives them up")));
     }
     if !volumes.is_empty() {
         consent.confirm(&format!("giving up the only copy of {volumes}, with their snapshots"), host)?;

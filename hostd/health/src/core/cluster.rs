@@ -129,12 +129,9 @@ fn warnings(seen: &Observation, host: &HostId, status: &HostStatus, report: &mut
         let code = Fault::stamped(warning).unwrap_or(Fault::Unavailable);
         let evidence = format!("{host}: {warning}");
         report.add(match code {
-            // A host probes every ten seconds, and so reports one that was removed for a little longer.
-            Fault::HostsCutOff if names_only_removed_peers(seen, warning) => continue,
-            Fault::HostsCutOff => {
-                let lost = absent_peer(seen, warning);
-                of_cluster(NETWORK, code, Critical, &evidence).effect_if(lost.is_some()).follows_loss_of(lost)
-            }
+            // No firewall is at fault for a host that is down or removed.
+            Fault::HostsCutOff if names_only_gone_peers(seen, warning) => continue,
+            Fault::HostsCutOff => of_cluster(NETWORK, code, Critical, &evidence),
             Fault::CrashLoop if datastores::member_in(seen, warning).is_some() => continue,
             Fault::CrashLoop => of_host(host, &format!("{code}/{}", crashing_app(warning)), code, Critical, &evidence),
             Fault::TrashPurged | Fault::CertificateExpired => of_host(host, code.as_str(), code, Warning, &evidence),
@@ -160,9 +157,10 @@ fn peers(text: &str) -> Vec<&str> {
     after.filter_map(|rest| rest.split([':', ' ']).next()).collect()
 }
 
-fn names_only_removed_peers(seen: &Observation, warning: &str) -> bool {
+fn names_only_gone_peers(seen: &Observation, warning: &str) -> bool {
     let peers = peers(warning);
-    !peers.is_empty() && !seen.cluster.hosts.iter().any(|host| peers.contains(&host.id.as_str()))
+    !peers.is_empty()
+        && !seen.cluster.hosts.iter().any(|host| host.status.is_some() && peers.contains(&host.id.as_str()))
 }
 
 /// One of the hosts whose paths a warning or a probe is about, if all of those are absent.

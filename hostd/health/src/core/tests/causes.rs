@@ -53,7 +53,7 @@ fn absent_host_explains_only_its_own_replicas_and_paths() {
         fail_probe(seen, "one");
         seen.probes.as_mut().unwrap()[0].probes[0].detail = "DNS from a job: dropped".to_owned();
     });
-    assert_eq!(codes, [Fault::JobNetworkBlocked, Fault::HostAbsent]);
+    assert_eq!(codes, [Fault::HostAbsent, Fault::JobNetworkBlocked]);
 }
 
 #[test]
