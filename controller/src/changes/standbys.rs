@@ -67,7 +67,8 @@ pub(crate) fn check_not_needed(store: &StoreClient, app: &AppId, volume: &Volume
     let error = Fault::Conflict
         .error(format!("volume {name} has a standby on {to}, which may have newer data than any backup"));
     Err(error.hint(format!(
-        "`slipway volume promote {name}` uses it, and `slipway volume standby {name} --off` gives it up"
+        "`slipway volume promote {name}` uses it; if it is incomplete, `slipway volume standby {name} --off` gives it up; \
+         if {to} is lost for good, `slipway host remove {to} --force` does"
     )))
 }
 
@@ -76,6 +77,10 @@ pub(crate) fn age(controller: &Controller, standby: &Standby) -> Result<Duration
     let status = statuses(controller, vec![Standby { problem: None, ..standby.clone() }])?.remove(0);
     let unusable = |state: String| {
         let error = Fault::StandbyBehind.error(format!("the standby of volume {} {state}", standby.name()));
+        if status.has_source && !status.report.is_missing {
+            return error
+                .hint(format!("the volume itself is intact on {}; `slipway volume` shows the standby", standby.from));
+        }
         error.hint(format!("wait for {}, or `slipway volume restore {} --from-backup`", standby.from, standby.name()))
     };
     let lag_ms = status.report.lag_ms.ok_or_else(|| unusable(status.describe()))?;

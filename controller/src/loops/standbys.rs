@@ -194,6 +194,12 @@ pub(crate) fn tend(controller: &Controller) {
         for (at, row) in rows.iter().enumerate() {
             let standby = &row.value;
             let host = hosts.iter().map(|row| &row.value).find(|host| Some(&host.id) == standby.to.as_ref());
+            if host.is_none() && standby.to.as_ref().is_some_and(|to| !present.contains(to)) {
+                // The copy is gone with its host, and must not stand in the way of a restore.
+                let without_copy = Standby { to: None, epoch: standby.epoch + 1, ..standby.clone() };
+                outcome = outcome.and(update(controller, row, Some(&without_copy)));
+                continue;
+            }
             let is_unfit = |host: &HostId| !fit.contains(host) && fit.iter().any(|other| *other != standby.from);
             let target = match host.filter(|host| host.state != HostState::Draining || host.restarting) {
                 Some(host) if present.contains(&host.id) && is_unfit(&host.id) => {
@@ -256,26 +262,30 @@ fn regroup(
 ) -> Result<(), ApiError> {
     let store = &controller.store;
     let mut standby = row.value.clone();
-    let mut first = None;
-    let mut is_needed = false;
+    let present = present_hosts(store)?;
+    let mut homes = Vec::new();
     for volume in &standby.volumes {
-        let home = VOLUMES.get(store, &[volume.as_str()])?.filter(|home| !home.value.unwanted);
-        // The copy is all that is left of a volume on a silent host.
-        is_needed |= observed.source != Source::Up && home.as_ref().is_some_and(|home| home.value.host == standby.from);
-        first = first.or(home.map(|home| (volume.clone(), home.value.host)));
+        if let Some(home) = VOLUMES.get(store, &[volume.as_str()])?.filter(|home| !home.value.unwanted) {
+            homes.push((volume.clone(), home.value));
+        }
     }
-    let Some((first, host)) = first else { return update(controller, row, None) };
-    if is_needed {
+    // The copy is all that is left of a volume on a silent host. A deleted volume leaves a blank record.
+    let has_data_on_source = homes.iter().any(|(_, home)| home.host == standby.from && !home.blank);
+    if observed.source != Source::Up && standby.to.is_some() && has_data_on_source {
         return Ok(());
     }
+    let best = homes.into_iter().min_by_key(|(_, home)| (home.blank, !present.contains(&home.host)));
+    let Some((first, host)) = best.map(|(volume, home)| (volume, home.host)) else {
+        return update(controller, row, None);
+    };
     // A volume stays in the copy when a job no longer mounts it. A restore from a backup may have put it on another host.
+    let group = volume_moves::group(store, &standby.app, &first, &host)?;
     let mut volumes = Vec::new();
-    for volume in standby.volumes.iter().cloned().chain(volume_moves::group(store, &standby.app, &first, &host)?) {
-        let home = VOLUMES.get(store, &[volume.as_str()])?.map(|home| home.value);
-        if !volumes.contains(&volume)
-            && home.is_some_and(|home| home.host == host && !home.is_disposable(volume.as_str()))
-        {
-            volumes.push(volume);
+    for volume in standby.volumes.iter().chain(&group) {
+        let Some(home) = VOLUMES.get(store, &[volume.as_str()])?.map(|home| home.value) else { continue };
+        let is_deleted = home.blank && *volume != first && !group.contains(volume);
+        if !volumes.contains(volume) && home.host == host && !is_deleted && !home.is_disposable(volume.as_str()) {
+            volumes.push(volume.clone());
         }
     }
     if volumes.is_empty() {

@@ -224,6 +224,27 @@ fn cluster_tells_of_a_standby_that_is_behind_or_waits_and_survives_two_faults() 
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
+fn cluster_standby_that_is_lost_with_its_volume_blocks_nothing() {
+    let mut hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
+    volumes::deploy(&hosts.hosts[0], 5);
+    let _ = volumes::volume(&hosts.hosts[0], &["standby", "data", "--max-loss", "1m"]).ok();
+    let standby = volumes::protected(&hosts.hosts[0]).standby;
+    let to = standby.to.unwrap();
+    let [source, target] = [&standby.from, &to].map(|host| hosts.place(host.as_str()));
+    let other = 3 - source - target;
+    hosts.unplug(target);
+    hosts.unplug(source);
+    let host = &hosts.hosts[other];
+    await_output(host, "host recover --dry-run", &["data of notes", "NO COPY remains"]);
+    let _ = run(host, &format!("host recover --lost {},{to} --yes", standby.from)).ok();
+    await_output(host, "--app notes volume", &["the standby of data has no host"]);
+    let restore = run(host, "--app notes volume restore data --from-backup --yes").failed();
+    assert!(!restore.contains("standby"), "{restore}");
+    let _ = volumes::volume(host, &["standby", "data", "--off"]).ok();
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_serves_every_page_after_a_host_is_destroyed_and_replaced() {
     let mut hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
     failover::deploy_shop(&hosts.hosts[0], &["postgres", "redis", "mysql"]);

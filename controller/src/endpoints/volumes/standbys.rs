@@ -15,6 +15,9 @@ use crate::records::cluster::hosts;
 use crate::records::jobs::template;
 use crate::records::state::Controller;
 
+/// The time after a promotion within which a request to accept a loss is taken to mean that one.
+const OVERTAKEN_MS: u64 = 30_000;
+
 fn find(controller: &Controller, app: &App, name: &str) -> Result<Row<Standby>, ApiError> {
     standbys::of_volume(&controller.store, &app.id, &full(app, name)?)?.ok_or_else(|| {
         ApiError::new(Code::NotFound, format!("volume {name} has no standby"))
@@ -165,11 +168,15 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Standby, Ap
     let store = &controller.store;
     let app = controller.app(call.param(0))?.value;
     let name = call.param(1);
+    let status = standbys::statuses(controller, vec![find(controller, &app, name)?.value])?.remove(0);
+    let is_incomplete = status.has_target && status.report.lag_ms.is_none();
     let deleted = controller.writer.commit(call, || {
         let row = find(controller, &app, name)?;
         let standby = row.value;
         volume_moves::check_not_moving(store, &app.id, &standby.volumes[0])?;
-        if PRESENCE.get(store, &[standby.from.as_str()])?.is_none() || standbys::has_lost_directory(store, &standby)? {
+        let has_lost_source =
+            PRESENCE.get(store, &[standby.from.as_str()])?.is_none() || standbys::has_lost_directory(store, &standby)?;
+        if has_lost_source && standby.to.is_some() && !is_incomplete {
             let error = Fault::Conflict.error(format!("the standby may be the last copy of volume {name}"));
             return Err(error.hint(format!("wait for {}, or first `slipway volume promote {name}`", standby.from)));
         }
@@ -187,15 +194,23 @@ pub(crate) fn promote(controller: &Controller, call: &Call) -> Result<VolumeMove
     let name = call.param(1);
     let row = find(controller, &app, name)?;
     let standby = &row.value;
-    let running = volume_moves::of_volume(store, &app.id, &standby.volumes[0])?
-        .map(|row| row.value)
-        .filter(|one| one.phase.is_in_transit());
+    let latest = volume_moves::of_volume(store, &app.id, &standby.volumes[0])?.map(|row| row.value);
+    let running = latest.clone().filter(|one| one.phase.is_in_transit());
     let has_source =
         PRESENCE.get(store, &[standby.from.as_str()])?.is_some() && !standbys::has_lost_directory(store, standby)?;
     // A repeated request follows the move.
     if let Some(running) = running.filter(|one| one.promoted_copy_ms.is_some() || (has_source && one.standby.is_some()))
     {
         return Ok(running);
+    }
+    // An automatic promotion has overtaken a request that waited for the old host's lease.
+    let is_recent = |at_ms: u64| os::clock::wall().unix_millis().abs_diff(at_ms) < OVERTAKEN_MS;
+    if has_source
+        && call.flag("accept_loss")
+        && standby.promoted.as_ref().is_some_and(|promotion| is_recent(promotion.at_ms))
+        && let Some(promotion) = latest.filter(|one| one.promoted_copy_ms.is_some())
+    {
+        return Ok(promotion);
     }
     let age = standbys::age(controller, standby);
     if has_source {
