@@ -69,7 +69,9 @@ pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Storage, ApiE
     let rows = api::cell::volumes_of(&controller.store, &app.id)?;
     let mut asked = BTreeSet::new();
     for host in &homes {
-        if !is_removed(controller, host)? {
+        // The blank record of a deleted volume outlasts the removal of its host.
+        let has_data = rows.iter().any(|(_, row)| row.value.host == *host && !row.value.blank);
+        if has_data || !is_removed(controller, host)? {
             asked.insert(host.clone());
         }
     }
