@@ -178,7 +178,8 @@ impl<A: Appliance> Worker<'_, A> {
         if matches!(source, Source::Empty | Source::Fork(_)) && view.wanted.history == 0 {
             archive.probe()?;
         }
-        let old = self.volume.epoch.filter(|_| matches!(source, Source::Backup(_) | Source::Upgrade));
+        let replaces_data = matches!(source, Source::Backup(_) | Source::Upgrade);
+        let old = if replaces_data { self.volume.epoch } else { None };
         // A database that is broken must be restorable all the same.
         if let Some(old) = old
             && self.appliance.health().is_ok()
