@@ -24,6 +24,7 @@ mod health;
 mod log;
 mod memory;
 mod pool;
+mod rewind;
 mod roles;
 mod server;
 mod sql;
@@ -31,6 +32,7 @@ mod traces;
 
 pub use self::log::fetch_log;
 use capacity::Capacity;
+use rewind::REWOUND;
 use server::Server;
 use sql::Session;
 
@@ -42,9 +44,6 @@ const READER: &str = "app_reader";
 
 /// The role by which members reach one another.
 const REPLICATOR: &str = "replicator";
-
-/// A file that marks a rewound copy until it has replayed the primary's writes during the rewind. It cannot start without them.
-const REWOUND: &str = "slipway.rewound";
 
 /// A commit that changes nothing.
 const EMPTY_COMMIT: &str = "select pg_logical_emit_message(true, 'slipway', '')";
@@ -285,7 +284,7 @@ impl Appliance for Postgres {
 
     fn rewind(&mut self, from: &str, begin: &dyn Fn() -> Result<()>) -> Result<()> {
         self.stop()?;
-        copies::rewind(&self.site, from, begin)?;
+        rewind::run(&self.site, from, begin)?;
         self.server.signal(REWOUND)
     }
 

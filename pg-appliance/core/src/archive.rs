@@ -106,9 +106,15 @@ impl Piece {
     /// The segment number, if the file is a segment.
     #[must_use]
     pub fn segment(&self) -> Option<u64> {
-        let half = |at: usize| u64::from_str_radix(self.file.get(at..at + 8)?, 16).ok();
-        Some(half(8)? << 8 | half(16)?)
+        segment_of(&self.file)
     }
+}
+
+/// The number of the segment with this file name.
+#[must_use]
+pub fn segment_of(file: &str) -> Option<u64> {
+    let half = |at: usize| u64::from_str_radix(file.get(at..at + 8)?, 16).ok();
+    Some(half(8)? << 8 | half(16)?)
 }
 
 /// The file name of a segment.

@@ -1,6 +1,6 @@
-//! Full copies of a database: create, clone from the primary, rewind, back up, restore, check and upgrade.
+//! Full copies of a database: create, clone from the primary, back up, restore, check and upgrade.
 //!
-//! Except for a rewind, none of these sync to disk: the volume syncs once, when a copy is complete.
+//! None of these sync to disk: the volume syncs once, when a copy is complete.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
@@ -51,22 +51,6 @@ pub(super) fn copy(site: &Site, from: &str, dir: &Path) -> Result<()> {
     // Other tenants have the same disk.
     site.wait(|| site.need_space(0).and_then(|()| program.has_ended()))?;
     Server::new(site, dir).signal("standby.signal")
-}
-
-pub(super) fn rewind(site: &Site, from: &str, begin: &dyn Fn() -> Result<()>) -> Result<()> {
-    let (dir, source) = (site.database(), conf::connection(from));
-    // pg_rewind reads the source's timeline from its last checkpoint.
-    Program::run(
-        site,
-        command(site, &dir, "psql").args([
-            "--quiet",
-            "--output=/dev/null",
-            "--command=select slipway.checkpoint()",
-            &source,
-        ]),
-    )?;
-    begin()?;
-    Program::run(site, command(site, &dir, "pg_rewind").args(["--target-pgdata=.", "--source-server", &source]))
 }
 
 /// Write the files of the running server as a tar. The server verifies the checksum of each page.

@@ -8,6 +8,7 @@ use api::controller::Rows;
 use nix::sys::signal::Signal;
 use os::file::Durability;
 
+use super::rewind::{REWOUND, Requests};
 use super::sql::Session;
 use crate::error::{Result, refused};
 use crate::program::{Program, end_all_in};
@@ -88,11 +89,13 @@ impl Server {
     pub(super) fn set(&mut self, settings: &str, access: &str) -> Result<()> {
         os::file::make_dir(&self.run_dir, 0o700)?;
         let places = format!("unix_socket_directories = '{0}'\nhba_file = '{0}/pg_hba.conf'\n", self.run_dir.display());
+        let requests =
+            if self.dir.join(REWOUND).exists() { Requests::new(&self.run_dir).setting() } else { String::new() };
         let own = "local all postgres trust\nlocal replication postgres trust\n";
         let is_new = site::write(&self.run_dir.join("pg_hba.conf"), &[own, access].concat())?
             | site::write(
                 &self.run_dir.join("postgresql.conf"),
-                &[include_str!("postgresql.conf"), &places, settings].concat(),
+                &[include_str!("postgresql.conf"), &places, &requests, settings].concat(),
             )?;
         if let Some(postmaster) = self.postmaster.as_mut().filter(|_| is_new) {
             postmaster.signal(Signal::SIGHUP);
@@ -124,8 +127,12 @@ impl Server {
         // Once it has written any state, a reload signal cannot kill it.
         let _ =
             os::clock::wait_for(crate::limits::WATCHDOG, || (state().is_some() || self.check().is_err()).then_some(()));
-        let is_ready = || self.check().map(|()| state().as_deref() == Some("ready"));
-        site.wait_for("the recovery of its data", is_ready)
+        let mut requests = Requests::new(&self.run_dir);
+        site.wait_for("the recovery of its data", || {
+            self.check()?;
+            requests.check(os::clock::now())?;
+            Ok(state().as_deref() == Some("ready"))
+        })
     }
 
     /// Fail if it was started and has ended.

@@ -6,7 +6,7 @@ use std::slice::from_ref;
 use testbed::cluster::{AfterCut, Cluster, Options};
 use testbed::scenario::pg::{self, Bank, Database, PATIENCE, faults, psql};
 use testbed::{Hosts, shell};
-use types::datastore::{Cause, View};
+use types::datastore::{Cause, Member, View};
 
 fn host() -> Cluster {
     let host = Cluster::start(Options::default());
@@ -236,6 +236,46 @@ fn cluster_commit_does_not_wait_for_ever_for_a_copy_that_waits_for_it() {
     std::fs::rename(format!("{volume}/current"), format!("{volume}/lost")).unwrap();
     assert!(!testkit::wait_until("the commit's end", PATIENCE, || client.try_wait().unwrap()).success());
     let _ = shop.sql(host, "insert into notes values (100)").ok();
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_busy_primary_returns_after_a_failover_whatever_log_is_left() {
+    let host = &host();
+    let shop = Database::add(host, "shop", &[]);
+    shop.ask(host, &["set", "members=3", "max_wal_size=128MB"]);
+    let _ = shop.sql(host, "create table wide (v text); alter table wide alter v set storage plain").ok();
+    let insert = |megabytes: u32| {
+        format!("insert into wide select repeat('x', 4000) from generate_series(1, {megabytes} * 250)")
+    };
+    let jobs = |verb: &str, members: &[&Member]| {
+        members.iter().for_each(|member| drop(host.slipway(&["host", verb, member.job.as_str()]).ok()));
+    };
+    // First the new primary has removed the log before the failover, and then also the log after it.
+    for (kept, is_rewound) in [("1GB", true), ("128MB", false)] {
+        shop.ask(host, &["set", &format!("max_slot_wal_keep_size={kept}")]);
+        // A checkpoint of a busy server spans several segments.
+        let _ = shop.sql(host, &insert(150)).ok();
+        let view = shop.until(host, View::is_settled);
+        let old = view.serving().unwrap();
+        let standbys = Vec::from_iter(view.members.values().filter(|member| *member != old));
+        jobs("pause", &standbys);
+        let unsent = format!("set synchronous_commit = local; {}", insert(20));
+        let _ = psql(host, &format!("host={} {}", old.address, shop.login), &unsent).ok();
+        jobs("pause", &[old]);
+        jobs("resume", &standbys);
+        shop.until(host, |view| view.serving().is_some_and(|new| new.report.id != old.report.id));
+        let _ = shop.sql(host, &insert(300)).ok();
+        jobs("resume", &[old]);
+        let rows = shop.sql(host, "select count(*) from wide").ok();
+        for member in shop.members(host) {
+            let has_all = || (psql(host, &member, "select count(*) from wide").stdout == rows).then_some(());
+            testkit::wait_until("the rows on each member", PATIENCE, has_all);
+        }
+        let returned = shop.until(host, View::is_settled).members[&old.report.id.seat].report.id;
+        assert_eq!(returned == old.report.id, is_rewound, "{}", shop.story(host));
+        let _ = shop.sql(host, "truncate wide").ok();
+    }
 }
 
 #[test]
