@@ -18,6 +18,7 @@ use stdx::IntoTree as _;
 use types::Fault;
 use types::condition::Severity;
 
+pub(crate) use self::datastores::{said_to_refuse_writes, takes_writes};
 use self::observation::Observation;
 use self::report::{Found, Report, cluster_subject};
 

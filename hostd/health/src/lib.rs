@@ -62,12 +62,21 @@ pub fn conditions_of(cluster: &ClusterStatus) -> Vec<Condition> {
 
 /// The conditions of the last periodic evaluation, preceded by one that says so if it is too old.
 ///
+/// A datastore that took no writes is read again, because restores and forks end between two evaluations.
+///
 /// # Errors
 /// If the store cannot be read.
 pub fn stored(store: &StoreClient) -> Result<Vec<Condition>, StoreError> {
     let now_ms = os::clock::wall().unix_millis();
     let stale = last_evaluation_ms(store)?.and_then(|at_ms| core::stale(Some(at_ms), now_ms));
-    Ok(stale.map(|found| found.condition).into_iter().chain(conditions(store)?).collect())
+    let mut open = Vec::from_iter(stale.map(|found| found.condition));
+    for condition in conditions(store)? {
+        let view = core::said_to_refuse_writes(&condition).map(|app| api::datastore::view(store, app)).transpose()?;
+        if !view.flatten().is_some_and(|view| core::takes_writes(&view)) {
+            open.push(condition);
+        }
+    }
+    Ok(open)
 }
 
 fn last_evaluation_ms(store: &StoreClient) -> Result<Option<u64>, StoreError> {

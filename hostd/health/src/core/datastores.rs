@@ -3,6 +3,7 @@
 use api::backup_tables::DESTINATION_FAILED;
 use api::controller::BackupProblem;
 use types::Fault;
+use types::condition::Condition;
 use types::condition::Severity::{Critical, Info, Warning};
 use types::datastore::{Kind, Status, View};
 
@@ -89,6 +90,15 @@ fn is_read_only(view: &View) -> bool {
         Kind::Mysql => primary.report.full,
         Kind::Redis => false,
     }
+}
+
+/// The id of the app of the datastore that a condition says takes no writes.
+pub(crate) fn said_to_refuse_writes(condition: &Condition) -> Option<&str> {
+    if condition.code == Fault::DatastoreNoPrimary { condition.id.strip_prefix("datastore/") } else { None }
+}
+
+pub(crate) fn takes_writes(view: &View) -> bool {
+    view.serving().is_some() && !waits_for_replica(view) && !is_read_only(view)
 }
 
 fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Found> {

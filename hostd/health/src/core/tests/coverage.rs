@@ -145,3 +145,23 @@ fn error_of_an_alert_destination_is_not_in_its_condition() {
     let evidence = &check(&seen).found[0].condition.evidence;
     assert!(evidence.contains("smtp://mail.example.com") && !evidence.contains("ann@"), "{evidence}");
 }
+
+#[test]
+fn refusal_of_writes_can_be_confirmed_from_the_datastore_alone() {
+    let refusals: [Inject; 4] = [
+        |seen| fill_disk(seen, 1),
+        |seen| fill_disk(seen, 2),
+        |seen| objects(seen).datastores[0].members.clear(),
+        |seen| drop(objects(seen).datastores[0].members.remove(&2)),
+    ];
+    let others: [Inject; 2] = [|_| (), lose_async_replica];
+    for (inject, refuses) in refusals.map(|one| (one, true)).into_iter().chain(others.map(|one| (one, false))) {
+        let mut seen = healthy();
+        inject(&mut seen);
+        let found = check(&seen).found;
+        let named = found.iter().find_map(|found| said_to_refuse_writes(&found.condition));
+        let view = &objects(&mut seen).datastores[0];
+        assert_eq!(named, refuses.then_some(view.wanted.app.as_str()));
+        assert_eq!(takes_writes(view), !refuses);
+    }
+}
