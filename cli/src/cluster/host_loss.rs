@@ -13,6 +13,9 @@ const APPS_LISTED_MAX: usize = 12;
 pub(crate) fn print_app(report: &HostLossReport) {
     for loss in &report.apps {
         term::out(&format!("If lost  host {}: {}", loss.host, loss.summary));
+        if let Some(outage) = &loss.longest_outage {
+            term::out(&format!("         host {}: {}", outage.host, outage.summary));
+        }
         print_risks(loss, 9);
     }
     for warning in &report.warnings {
@@ -27,6 +30,9 @@ pub(crate) fn print_apps(apps: &[AppLoss]) {
     apps.sort_by_key(|loss| Reverse(loss.cost.rank()));
     for loss in apps.iter().take(APPS_LISTED_MAX) {
         term::out(&format!("-> {} without host {}: {}", loss.app, loss.host, loss.summary));
+        if let Some(outage) = &loss.longest_outage {
+            term::out(&format!("   {} without host {}: {}", loss.app, outage.host, outage.summary));
+        }
         print_risks(loss, 5);
     }
     if let more @ 1.. = apps.len().saturating_sub(APPS_LISTED_MAX) {

@@ -12,7 +12,7 @@ use core::cmp::Reverse;
 
 use types::datastore::View;
 use types::host::HOST_TIMEOUT_S;
-use types::host_loss::{AppLoss, LossCost, LossRemedy, LossRisk, LossWarning, RemedyAction};
+use types::host_loss::{AppLoss, HostOutage, LossCost, LossRemedy, LossRisk, LossWarning, RemedyAction};
 use types::{AppName, Fault, HostId};
 
 /// Seconds from the end of a host timeout until a job has been placed, or a standby serves.
@@ -205,9 +205,14 @@ pub fn of_app(cluster: &Cluster, app: &AppName, parts: &[Part]) -> Option<AppLos
             .reduce(LossCost::and)
     };
     let hosts = parts.iter().flat_map(|part| &part.hosts);
-    let (host, cost) = hosts
-        .filter_map(|host| Some((host, on_host(host)?)))
-        .max_by_key(|(host, cost)| (cost.rank(), Reverse(*host)))?;
+    let costs = Vec::from_iter(hosts.filter_map(|host| Some((host, on_host(host)?))));
+    let &(host, cost) = costs.iter().max_by_key(|(host, cost)| (cost.rank(), Reverse(*host)))?;
+    let downtime = |cost: &LossCost| cost.downtime_s.unwrap_or(u64::MAX);
+    let longest_outage = costs
+        .iter()
+        .filter(|(_, other)| downtime(other) > downtime(&cost))
+        .max_by_key(|(host, other)| (downtime(other), other.rank(), Reverse(*host)))
+        .map(|&(host, cost)| HostOutage { host: host.clone(), cost, summary: cost.describe() });
     let risk = |part: &Part| {
         let estimates = part.hosts.iter().map(|host| (host, part_cost(part, host)));
         let (host, Estimate { cost, command, cause, remedy }) = estimates.max_by_key(|(_, one)| one.cost.rank())?;
@@ -215,7 +220,7 @@ pub fn of_app(cluster: &Cluster, app: &AppName, parts: &[Part]) -> Option<AppLos
     };
     let mut risks = Vec::from_iter(parts.iter().filter_map(risk));
     risks.sort_by_key(|risk| Reverse(risk.cost.rank()));
-    Some(AppLoss { app: app.clone(), host: host.clone(), cost, summary: cost.describe(), risks })
+    Some(AppLoss { app: app.clone(), host: host.clone(), cost, summary: cost.describe(), risks, longest_outage })
 }
 
 /// The warning about a store with two voters.

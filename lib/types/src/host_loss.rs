@@ -31,6 +31,20 @@ pub struct AppLoss {
     pub summary: String,
     /// The parts of the app that a command would improve, on any host, worst first.
     pub risks: Vec<LossRisk>,
+    /// The host whose loss stops the app for longest, if that is longer than without `host`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub longest_outage: Option<HostOutage>,
+}
+
+/// The cost of losing one host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HostOutage {
+    /// The host.
+    pub host: HostId,
+    /// The cost.
+    pub cost: LossCost,
+    /// The same in words.
+    pub summary: String,
 }
 
 /// Downtime and lost data. The times are estimates, without the time that the app takes to start.

@@ -110,6 +110,18 @@ fn second_lost_host_ends_the_failovers_and_an_unused_volume_stops_nothing() {
 }
 
 #[test]
+fn host_with_most_to_lose_does_not_hide_a_longer_outage() {
+    let copy = PartKind::Volume(Some(StandbyCopy { lag_s: Some(3), lag_max_s: 15, max_loss_s: Some(60) }));
+    let spare = Part { is_in_use: false, saved_ms: Some(NOW_MS - 180_000), ..part(PartKind::Volume(None), "a") };
+    let parts = [part(copy, "c"), part(datastore(Kind::Mysql, "abc"), "abc"), spare];
+    let loss = |parts| of_app(&cluster(3, "abc", true), &AppName::parse("shop").unwrap(), parts).unwrap();
+    assert_eq!(loss(&parts).summary, "down for about 8 s, up to 3 min of writes lost");
+    let outage = loss(&parts).longest_outage.unwrap();
+    assert_eq!((outage.host.as_str(), &*outage.summary), ("c", "down for about 15 s, up to 18 s of writes lost"));
+    assert_eq!(loss(&parts[..2]).longest_outage, None);
+}
+
+#[test]
 fn two_voters_and_members_on_one_host_are_warned_of() {
     assert_eq!(["a", "ab", "abc"].map(|voters| two_voters(&cluster(3, voters, false)).is_some()), [false, true, false]);
     let warning = |on| {
