@@ -229,7 +229,13 @@ fn list(context: &Context, controller: &Client, app: &App) -> Result<()> {
         term::note(&format!("{host} does not answer: its volumes are not listed"));
     }
     for volume in &found.lost {
-        term::note(&types::cell::lost_volume_message(volume.within(&app.id), "has lost its directory or its host"));
+        let name = volume.within(&app.id);
+        term::note(&match app.volume_for(name) {
+            successor if successor != name => format!(
+                "volume {name} was lost, and jobs get {successor}; backups keep its last one until `slipway volume delete {name}`"
+            ),
+            _ => types::cell::lost_volume_message(name, "has lost its directory or its host"),
+        });
     }
     for copy in &found.other_copies {
         let (name, host) =
@@ -358,7 +364,7 @@ fn offer_to_copy(controller: &Client, app: &App, (name, kind, path): (&str, &Pro
     let (source, aside) =
         (quoted(&[format!("{}:{path}", job.id.short())]), quoted(&[format!("{}-old", normal_path(path))]));
     Some(format!(
-        "files that the previous job wrote to {path} were not copied; to get them within 10 minutes: \
+        "any files that the previous job wrote to {path} were not copied; to get them within 10 minutes: \
          `slipway volume attach {name}-old {kind} {aside} --copy {source} --app {}`",
         app.name
     ))

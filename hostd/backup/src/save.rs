@@ -55,7 +55,7 @@ fn save(task: &Task<'_>, repository: &Repository, settings: &Settings, since_ms:
     repository.reach()?;
     let mut hosts = BTreeSet::new();
     let mut errors = Vec::<ApiError>::new();
-    for volume in volumes::covered(store)? {
+    for volume in volumes::covered(store)?.into_iter().filter(|volume| !volume.is_given_up) {
         if HOSTS.get(store, &[volume.host.as_str()])?.is_none() {
             let text = format!("{volume} was on the removed host {}; its last backup is kept", volume.host);
             errors.push(Fault::VolumeMissing.error(text));

@@ -20,6 +20,8 @@ const RESTORING: &str = VolumeHome::RESTORING;
 pub(crate) struct Volume {
     pub(crate) name: VolumeName,
     pub(crate) host: HostId,
+    /// Whether it has lost its host or its directory, and was decommissioned. Its last backup is kept, and no new one is expected.
+    pub(crate) is_given_up: bool,
     app: AppName,
     /// Its name within the app.
     short: String,
@@ -37,10 +39,14 @@ pub(crate) fn covered(store: &StoreClient) -> Result<Vec<Volume>> {
     apps.retain(|row| !row.value.is_system() && !row.value.is_temporary() && row.value.datastore().is_none());
     let mut rows = VOLUMES.select(store, Some)?;
     rows.retain(|row| !row.value.is_disposable(&row.id) && !row.value.blank);
+    let hosts = api::cell::HOSTS.select(store, |row| Some(row.value.id))?;
     let volumes = rows.into_iter().filter_map(|row| {
         let name = VolumeName::parse(&row.id).ok()?;
         let app = &apps.iter().find(|app| name.is_of(&app.value.id))?.value;
-        Some(Volume { short: name.within(&app.id).to_owned(), app: app.name.clone(), host: row.value.host, name })
+        let short = name.within(&app.id).to_owned();
+        let is_lost = row.value.missing || !hosts.contains(&row.value.host);
+        let is_given_up = is_lost && app.replaced_volumes.contains_key(&short);
+        Some(Volume { short, is_given_up, app: app.name.clone(), host: row.value.host, name })
     });
     Ok(volumes.collect())
 }

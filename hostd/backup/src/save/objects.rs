@@ -172,7 +172,9 @@ fn manifest(task: &Task<'_>, settings: &Settings, seen: &Seen, head: BackupHead)
                 "the files of {volume} are not from one instant, because it could not be copied first: {why}"
             ))?;
         }
-        volumes.insert(volume.name, saved);
+        if saved.is_some() || !volume.is_given_up {
+            volumes.insert(volume.name, saved);
+        }
     }
     let views = api::datastore::views(store)?.into_iter().filter(|view| seen.buckets.contains(&view.wanted.app));
     Ok(Manifest {

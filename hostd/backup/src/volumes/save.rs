@@ -29,7 +29,9 @@ pub(crate) fn run(task: &Task<'_>, since_ms: u64) -> Result<()> {
     let repository = options.repository(&settings.destination)?;
     repository.reach()?;
     let mut errors = Vec::new();
-    for volume in super::covered(&options.store)?.iter().filter(|volume| volume.host == options.id) {
+    for volume in
+        super::covered(&options.store)?.iter().filter(|volume| volume.host == options.id && !volume.is_given_up)
+    {
         let id = [volume.name.as_str()];
         if SAVED_VOLUMES.get(&options.store, &id)?.is_some_and(|row| row.value.interval_ms == since_ms) {
             continue;
