@@ -119,6 +119,12 @@ pub(crate) fn backups(context: &Context, args: Backups) -> Result<()> {
             let app = context.app_name()?.to_string();
             let at_ms = at.as_deref().map(moment_ms).transpose()?;
             let exists = controller.call(&endpoints::APP, &[&app], &()).is_ok();
+            if at_ms.is_some() && exists && resource.is_none() {
+                term::note(&format!(
+                    "warning: this does not stop {app}, and its volumes and databases go back one after another, so some of \
+                     them lose what it writes meanwhile; `slipway maintenance on --app {app}` keeps visitors out beforehand"
+                ));
+            }
             if let Some(at_ms) = at_ms.filter(|_| exists && resource.is_none() && !yes) {
                 confirm(
                     &format!(

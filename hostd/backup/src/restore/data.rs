@@ -136,11 +136,16 @@ impl Plan {
                 } else {
                     name.clone()
                 };
+                let replacement = if mounted == *name {
+                    String::new()
+                } else {
+                    format!(", into its replacement {}", mounted.within(&app.id))
+                };
                 let name = &mounted;
                 let exists =
                     VOLUMES.get(store, &[name.as_str()])?.is_some_and(|row| !row.value.blank && !row.value.unwanted);
                 if replaces || !exists {
-                    task.step(&format!("Restoring {shown} as of {}", time(saved.at_ms)))?;
+                    task.step(&format!("Restoring {shown} as of {}{replacement}", time(saved.at_ms)))?;
                     saved
                         .inconsistent
                         .iter()
@@ -182,8 +187,10 @@ impl Plan {
                     }
                     None if starting.is_empty() => {}
                     None => {
-                        starting.into_iter().try_for_each(|object| target.send(object))?;
-                        task.step(&format!("Started {name}"))?;
+                        starting.iter().try_for_each(|object| target.send(object))?;
+                        if starting.iter().any(|object| matches!(object, BackupObject::Formation(_))) {
+                            task.step(&format!("Started {name}"))?;
+                        }
                     }
                 }
             }
