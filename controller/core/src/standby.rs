@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use crate::datastore::REPLACE_AFTER;
 
-/// The time for which a copy stays on an unfit host. A build can fill a disk for a moment.
+/// The time for which a copy stays on an unfit host, and volumes on a full one. A build can fill a disk for a moment.
 const LEAVE_UNFIT_AFTER: Duration = Duration::from_secs(15);
 
 /// The time for which the source is awaited after a failure of both hosts. Machines that get their power back together boot at different speeds.
@@ -92,6 +92,14 @@ pub fn awaits_source(age: Duration, target_uptime: Duration) -> bool {
     target_uptime < age && target_uptime < COMMON_START_WAIT
 }
 
+/// Whether volumes move to their copy, because their jobs have been down for this time on a host whose disk is full. Jobs that still
+/// run are left alone: if the move failed, they could not start again.
+#[must_use]
+pub fn leaves_full_disk(observed: &Observed, stranded_for: Duration) -> bool {
+    let is_possible = observed.source == Source::Up && observed.target == Target::Up && !observed.is_moving;
+    is_possible && observed.is_automatic && stranded_for >= LEAVE_UNFIT_AFTER
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,6 +129,11 @@ mod tests {
                         [Step::Promote, Step::Place].map(|step| next(&observed) == step),
                         [promotes, places],
                         "{observed:?}"
+                    );
+                    let leaves = source == Source::Up && target == Target::Up && flags == 2;
+                    assert_eq!(
+                        [SECOND, LEAVE_UNFIT_AFTER].map(|time| leaves_full_disk(&observed, time)),
+                        [false, leaves]
                     );
                 }
             }

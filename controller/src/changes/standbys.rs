@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::cell::{PRESENCE, VOLUMES};
+use api::cell::{HOSTS, PRESENCE, VOLUMES};
 use api::controller::VolumeMove;
 use api::overview::{ANSWER_MAX, ask_all};
 use api::standbys::{Promotion, STANDBYS, Standby, StandbyStatus, VOLUME_LEASES};
@@ -75,13 +75,15 @@ pub(crate) fn check_not_needed(store: &StoreClient, app: &AppId, volume: &Volume
 /// The age of a copy that can be promoted.
 pub(crate) fn age(controller: &Controller, standby: &Standby) -> Result<Duration, ApiError> {
     let status = statuses(controller, vec![Standby { problem: None, ..standby.clone() }])?.remove(0);
+    let may_return = HOSTS.get(&controller.store, &[standby.from.as_str()])?.is_some();
+    let wait = if may_return { format!("wait for {}, or ", standby.from) } else { String::new() };
     let unusable = |state: String| {
         let error = Fault::StandbyBehind.error(format!("the standby of volume {} {state}", standby.name()));
         if status.has_source && !status.report.is_missing {
             return error
                 .hint(format!("the volume itself is intact on {}; `slipway volume` shows the standby", standby.from));
         }
-        error.hint(format!("wait for {}, or `slipway volume restore {} --from-backup`", standby.from, standby.name()))
+        error.hint(format!("{wait}`slipway volume restore {} --from-backup`", standby.name()))
     };
     let lag_ms = status.report.lag_ms.ok_or_else(|| unusable(status.describe()))?;
     let group = volume_moves::group(&controller.store, &standby.app, &standby.volumes[0], &standby.from)?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::cell::{CLAIMS, FORMATIONS, HOSTS, LEDGERS, PRESENCE, TASKS, VOLUMES};
+use api::cell::{CLAIMS, FORMATIONS, HOSTS, LEDGERS, PRESENCE, STATUS, TASKS, VOLUMES};
 use api::controller::VolumeMove;
 use api::objects::VOLUME_MOVES;
 use api::overview::{ANSWER_MAX, ask_all};
@@ -17,8 +17,8 @@ use store_client::table::{Row, Table};
 use types::app::App;
 use types::cell::{DesiredProcess, MovePhase, VolumeHome, lost_volume_message};
 use types::compose::META_PROJECT;
-use types::host::Host;
-use types::job::JobSpec;
+use types::host::{Claim, Host};
+use types::job::{JobSpec, JobState, Lifecycle};
 use types::{ApiError, AppId, Code, Fault, HostId, VolumeName};
 
 use crate::records::apps;
@@ -158,6 +158,22 @@ pub(crate) fn processes(store: &StoreClient, record: &VolumeMove) -> Result<Vec<
     let formations = with_siblings(store, &FORMATIONS, &record.app)?;
     let all = formations.into_iter().flat_map(|row| row.value.processes.into_values());
     Ok(all.filter(|process| process.count > 0 && placement::mounts(&process.template.spec, &record.volumes)).collect())
+}
+
+/// The claims on a host that mount one of the move's volumes.
+pub(crate) fn claims(store: &StoreClient, record: &VolumeMove, host: &HostId) -> Result<Vec<Claim>, ApiError> {
+    let claims = CLAIMS.list(store, &[host.as_str()])?.0.into_iter().map(|row| row.value);
+    Ok(claims.filter(|claim| placement::mounts(&claim.spec, &record.volumes)).collect())
+}
+
+/// The number of those that are long-running and up.
+pub(crate) fn jobs_up(store: &StoreClient, record: &VolumeMove, host: &HostId) -> Result<u32, ApiError> {
+    let mut up = 0;
+    for claim in claims(store, record, host)?.iter().filter(|claim| claim.spec.lifecycle != Lifecycle::Batch) {
+        let status = STATUS.get(store, &[host.as_str(), claim.job.as_str()])?;
+        up += u32::from(status.is_some_and(|row| row.value.state == JobState::Up));
+    }
+    Ok(up)
 }
 
 pub(crate) fn candidate(store: &StoreClient, app: &AppId, host: Host) -> Result<Candidate, ApiError> {

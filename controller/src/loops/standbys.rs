@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use api::cell::{HOSTS, PRESENCE, VOLUMES};
 use api::host::{JobLayers, LAYERS_FETCH};
+use api::objects::APPS;
 use api::standbys::{LEASE_TTL, STANDBYS, Standby, VOLUME_LEASES};
-use controller_core::standby::{Observed, Source, Step, Target, awaits_source, loss, next};
+use controller_core::standby::{Observed, Source, Step, Target, awaits_source, leaves_full_disk, loss, next};
 use stdx::Instant;
 use store_client::StoreClient;
 use store_client::table::Row;
 use types::host::HostState;
-use types::{ApiError, HostId};
+use types::{ApiError, Fault, HostId, VolumeName};
 
 use super::failures::Failures;
 use crate::changes::{standbys, volume_moves};
@@ -181,7 +182,8 @@ fn promote_one(
     )
 }
 
-/// Give each standby a host, the current volumes of its jobs, and their layers. Promote one whose source has lost a directory.
+/// Give each standby a host, the current volumes of its jobs, and their layers. Promote one whose source has lost a directory, or
+/// cannot start its jobs for lack of space.
 pub(crate) fn tend(controller: &Controller) {
     let store = &controller.store;
     let mut first = 0;
@@ -189,6 +191,7 @@ pub(crate) fn tend(controller: &Controller) {
         let present = present_hosts(store)?;
         let hosts = HOSTS.list(store, &[])?.0;
         let fit = hosts::fittest(store)?;
+        let full = full_hosts(store)?;
         first = (first + TENDED_MAX) % rows.len();
         let mut outcome = Ok(());
         for (at, row) in rows.iter().enumerate() {
@@ -215,6 +218,11 @@ pub(crate) fn tend(controller: &Controller) {
             if next(&observed) == Step::Place {
                 outcome = outcome.and(place(controller, row, &fit));
             }
+            if full.contains(&standby.from)
+                && standby.to.as_ref().is_some_and(|to| fit.contains(to) && !full.contains(to))
+            {
+                outcome = outcome.and(leave_full_disk(controller, standby, observed, since));
+            }
             if (at + rows.len() - first) % rows.len() < TENDED_MAX {
                 let is_automatic = standby.max_loss_s.is_some()
                     && source == Source::Up
@@ -229,6 +237,38 @@ pub(crate) fn tend(controller: &Controller) {
         }
         outcome
     });
+}
+
+/// The hosts that start no job for lack of space.
+fn full_hosts(store: &StoreClient) -> Result<BTreeSet<HostId>, ApiError> {
+    let is_full = |reason: &str| matches!(Fault::stamped(reason), Some(Fault::DiskFull | Fault::InodesExhausted));
+    let present = PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.value);
+    Ok(present.filter(|one| one.unfit.as_deref().is_some_and(is_full)).map(|one| one.host).collect())
+}
+
+/// Move volumes whose host is full to their copy, if their jobs are down. It loses nothing, as `volume promote` does with a live source.
+fn leave_full_disk(
+    controller: &Controller,
+    standby: &Standby,
+    observed: Observed,
+    since: &mut Since,
+) -> Result<(), ApiError> {
+    let store = &controller.store;
+    let draft = volume_moves::draft(&standby.app, standby.volumes.clone(), &standby.from);
+    let is_moving = is_moving(store, standby)?;
+    if is_moving
+        || volume_moves::processes(store, &draft)?.is_empty()
+        || volume_moves::jobs_up(store, &draft, &standby.from)? > 0
+    {
+        return Ok(());
+    }
+    let observed = Observed { is_moving, is_automatic: standby.max_loss_s.is_some(), ..observed };
+    if !leaves_full_disk(&observed, since.of(&format!("stranded/{}", standby.id))) {
+        return Ok(());
+    }
+    // A refusal, such as a target without capacity, leaves the app's own condition and its advice.
+    let _ = volume_moves::start(controller, By::Platform, &draft, standby.to.as_ref().map(HostId::as_str));
+    Ok(())
 }
 
 fn place(controller: &Controller, row: &Row<Standby>, fit: &BTreeSet<HostId>) -> Result<(), ApiError> {
@@ -254,6 +294,18 @@ fn place(controller: &Controller, row: &Row<Standby>, fit: &BTreeSet<HostId>) ->
     update(controller, row, Some(&placed))
 }
 
+/// The volumes that a standby is for. One that was lost with its copy, and then decommissioned, passes it on to its successor.
+fn successors(controller: &Controller, standby: &Standby) -> Result<Vec<VolumeName>, ApiError> {
+    let store = &controller.store;
+    let is_lost = standby.to.is_none() && HOSTS.get(store, &[standby.from.as_str()])?.is_none();
+    let app = if is_lost { APPS.get(store, &[standby.app.as_str()])? } else { None };
+    let successor = |volume: &VolumeName| {
+        let app = &app.as_ref().filter(|app| volume.is_of(&app.value.id))?.value;
+        VolumeName::of_app(&app.id, app.volume_for(volume.within(&app.id))).ok()
+    };
+    Ok(standby.volumes.iter().map(|volume| successor(volume).unwrap_or_else(|| volume.clone())).collect())
+}
+
 fn regroup(
     controller: &Controller,
     row: &Row<Standby>,
@@ -261,7 +313,7 @@ fn regroup(
     observed: &Observed,
 ) -> Result<(), ApiError> {
     let store = &controller.store;
-    let mut standby = row.value.clone();
+    let mut standby = Standby { volumes: successors(controller, &row.value)?, ..row.value.clone() };
     let present = present_hosts(store)?;
     let mut homes = Vec::new();
     for volume in &standby.volumes {
@@ -274,9 +326,12 @@ fn regroup(
     if observed.source != Source::Up && standby.to.is_some() && has_data_on_source {
         return Ok(());
     }
-    let best = homes.into_iter().min_by_key(|(_, home)| (home.blank, !present.contains(&home.host)));
+    let best = homes.iter().cloned().min_by_key(|(_, home)| (home.blank, !present.contains(&home.host)));
     let Some((first, host)) = best.map(|(volume, home)| (volume, home.host)) else {
-        return update(controller, row, None);
+        // A successor has no record until its first job is placed.
+        let draft = volume_moves::draft(&standby.app, standby.volumes.clone(), &standby.from);
+        let is_awaited = standby.volumes != row.value.volumes && !volume_moves::processes(store, &draft)?.is_empty();
+        return if is_awaited { Ok(()) } else { update(controller, row, None) };
     };
     // A volume stays in the copy when a job no longer mounts it. A restore from a backup may have put it on another host.
     let group = volume_moves::group(store, &standby.app, &first, &host)?;
@@ -298,7 +353,16 @@ fn regroup(
         // A job has tied two standbys together. The older one takes the volumes of both, once the other is gone.
         return if other.created < row.created { update(controller, row, None) } else { Ok(()) };
     }
-    if volumes != standby.volumes || host != standby.from {
+    for (volume, home) in homes.iter().filter(|(volume, home)| !volumes.contains(volume) && !home.blank) {
+        if row.value.volumes.contains(volume)
+            && home.host != host
+            && present.contains(&home.host)
+            && !home.is_disposable(volume.as_str())
+        {
+            return split(controller, row, volume, &home.host);
+        }
+    }
+    if volumes != row.value.volumes || host != standby.from {
         standby = Standby {
             volumes,
             to: standby.to.filter(|to| *to != host),
@@ -317,4 +381,29 @@ fn regroup(
         }
     }
     update(controller, row, Some(&standby))
+}
+
+/// Give a volume a standby of its own with the same settings, because a move or a restore has put it on another host than the others.
+fn split(controller: &Controller, row: &Row<Standby>, volume: &VolumeName, host: &HostId) -> Result<(), ApiError> {
+    let store = &controller.store;
+    let mut rest = Standby { epoch: row.value.epoch + 1, ..row.value.clone() };
+    rest.volumes.retain(|other| other != volume);
+    let own = Standby {
+        id: os::entropy::uuid(),
+        volumes: vec![volume.clone()],
+        from: host.clone(),
+        to: None,
+        epoch: 0,
+        problem: None,
+        promoted: None,
+        ..row.value.clone()
+    };
+    let committed = controller.writer.commit(By::Platform, || {
+        let has_changed = store.get(&STANDBYS.key(&[&row.id]))?.is_none_or(|now| now.revision != row.revision);
+        if has_changed || is_moving(store, &row.value)? {
+            return Ok((Change::new(), ()));
+        }
+        Ok((standbys::put(standbys::put(Change::new(), Some(row), &rest), None, &own), ()))
+    });
+    committed.map(drop)
 }

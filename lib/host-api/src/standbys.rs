@@ -152,7 +152,9 @@ impl StandbyStatus {
     #[must_use]
     pub fn describe(&self) -> String {
         let Some(to) = &self.standby.to else {
-            return format!("has no host: {}", self.standby.problem.as_deref().unwrap_or("one is being chosen"));
+            let otherwise =
+                if self.has_source { "one is being chosen" } else { "nothing can be copied from the volume's host" };
+            return format!("has no host: {}", self.standby.problem.as_deref().unwrap_or(otherwise));
         };
         let state = match self.report.lag_ms {
             _ if !self.has_target => "is unreachable".to_owned(),

@@ -240,7 +240,48 @@ fn cluster_standby_that_is_lost_with_its_volume_blocks_nothing() {
     await_output(host, "--app notes volume", &["the standby of data has no host"]);
     let restore = run(host, "--app notes volume restore data --from-backup --yes").failed();
     assert!(!restore.contains("standby"), "{restore}");
-    let _ = volumes::volume(host, &["standby", "data", "--off"]).ok();
+    let promote = volumes::volume(host, &["promote", "data", "--yes"]).failed();
+    assert!(!promote.contains("wait for"), "{promote}");
+
+    // The empty volume that replaces it gets its standby, and backups expect nothing of the lost one.
+    let _ = volumes::volume(host, &["decommission", "data"]).ok();
+    await_output(host, "--app notes volume", &["the standby of data_2", "volume data was lost, and jobs get data_2"]);
+    let place = testkit::TempDir::new("backups");
+    let _ = run(host, &format!("backups setup {}", place.path().display())).ok();
+    let _ = run(host, "backups create").ok();
+    let _ = volumes::volume(host, &["standby", "data_2", "--off"]).ok();
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_volume_leaves_a_full_disk_and_its_companion_keeps_a_standby() {
+    let mut hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
+    let host = &hosts.hosts[0];
+    volumes::deploy(host, 5);
+    let _ = volumes::volume(host, &["attach", "extra", "web", "/extra"]).ok();
+    let _ = volumes::volume(host, &["standby", "data", "--max-loss", "1m"]).ok();
+    let standby = volumes::protected(host).standby;
+    let last = volumes::Writer::start(host).stop().last().unwrap().number;
+
+    let source = hosts.place(standby.from.as_str());
+    hosts.fill_disk(source).unwrap();
+    await_output(host, "host list", &["disk_full"]);
+    let job = run(host, "--app notes ps --quiet").ok();
+    let _ = hosts.hosts[source].slipway(&["kill", "--app", "notes", job.trim()]).ok();
+    let standbys =
+        |host: &Cluster| host.controller().call(&api::controller::STORAGE, &["notes"], &()).unwrap().standbys;
+    wait_until("the move", PATIENCE, || (Some(&standbys(host)[0].standby.from) == standby.to.as_ref()).then_some(()));
+    assert_eq!(volumes::last_note(host, os::clock::now()).0, last);
+    hosts.heal();
+    let host = &hosts.hosts[0];
+
+    let _ = volumes::volume(host, &["detach", "extra", "web"]).ok();
+    let _ = volumes::protected(host);
+    let _ = volumes::volume(host, &["move", "data"]).ok();
+    wait_until("a standby of each volume", PATIENCE, || {
+        let current = standbys(host).into_iter().filter(|one| one.is_current() && one.standby.max_loss_s == Some(60));
+        (current.filter(|one| one.standby.volumes.len() == 1).count() == 2).then_some(())
+    });
 }
 
 #[test]

@@ -1,18 +1,17 @@
 //! Reads the state that surrounds a move from the store.
 
-use api::cell::{CLAIMS, HOSTS, PRESENCE, STATUS, VOLUMES};
+use api::cell::{HOSTS, PRESENCE, VOLUMES};
 use api::controller::VolumeMove;
 use api::objects::{ACTIVE_DEPLOYMENTS, TRASH};
-use controller_core::volume_move::placement::mounts;
 use controller_core::volume_move::{Obstacle, Users};
 use stdx::IntoTree as _;
 use store_client::StoreClient;
 use store_client::table::Row;
 use types::cell::{MovePhase, VolumeHome};
 use types::host::{Claim, HostState};
-use types::job::{JobState, Lifecycle};
+use types::job::Lifecycle;
 use types::trash::{TrashRecord, TrashState};
-use types::{ApiError, Code, Fault, HostId};
+use types::{ApiError, Code, Fault};
 
 use crate::changes::volume_moves;
 
@@ -37,7 +36,7 @@ impl Surroundings {
             homes.extend(row);
         }
         // After the records: once they show the hold, no claim can be added.
-        let mut claims = claims(store, record, &record.from)?;
+        let mut claims = volume_moves::claims(store, record, &record.from)?;
         if record.promoted_copy_ms.is_some() {
             let has_source = PRESENCE.get(store, &[record.from.as_str()])?.is_some();
             // The jobs of an absent source are dead. Their claims only must not count as running when the hold ends.
@@ -70,20 +69,10 @@ impl Surroundings {
     }
 }
 
-fn claims(store: &StoreClient, record: &VolumeMove, host: &HostId) -> Result<Vec<Claim>, ApiError> {
-    let claims = CLAIMS.list(store, &[host.as_str()])?.0.into_iter().map(|row| row.value);
-    Ok(claims.filter(|claim| mounts(&claim.spec, &record.volumes)).collect())
-}
-
 /// Whether the stopped jobs that are still desired are up on the target.
 pub(super) fn jobs_are_up(store: &StoreClient, record: &VolumeMove) -> Result<bool, ApiError> {
     let desired: u32 = volume_moves::processes(store, record)?.iter().map(|process| process.count).sum();
-    let mut up = 0;
-    for claim in claims(store, record, &record.to)?.iter().filter(|claim| claim.spec.lifecycle != Lifecycle::Batch) {
-        let status = STATUS.get(store, &[record.to.as_str(), claim.job.as_str()])?;
-        up += u32::from(status.is_some_and(|row| row.value.state == JobState::Up));
-    }
-    Ok(up >= desired.min(record.jobs))
+    Ok(volume_moves::jobs_up(store, record, &record.to)? >= desired.min(record.jobs))
 }
 
 /// A promotion waits for a target that has gone, unless the source is back.
