@@ -60,6 +60,13 @@ fn drain(config: &Config) -> Result<()> {
     }
     let began = os::clock::now();
     let handed_over = await_jobs(&store, host, began);
+    if let Ok(pinned @ [_, ..]) = members::claims(&store, host, members::is_pinned).as_deref() {
+        term::note(&format!(
+            "these jobs have their data here, and stop until the host is back or a standby takes over: {}; \
+             `slipway volume move NAME` before a stop keeps an app up",
+            pinned.join(", ")
+        ));
+    }
     if follows_hosts {
         term::note("waiting for visitors to turn to the other hosts");
         os::clock::pause(began.after(VISITORS_WAIT).since(os::clock::now()));

@@ -22,7 +22,7 @@ use types::host::{Capacity, Host, HostState};
 mod departure;
 mod holdings;
 
-pub(super) use departure::{claims, is_movable};
+pub(super) use departure::{claims, is_movable, is_pinned};
 pub(super) use hostd::drain::change;
 
 /// Quarantine of a removed host's subnet: longer than any client caches an address in it.
@@ -210,6 +210,8 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
             lost.push(format!("the standby of {}, whose volume is on the silent {}", standby.name(), standby.from));
         }
     }
+    let loses = |is_member: bool| volumes.iter().any(|held| held.member.is_some() == is_member && !has_copy(&held));
+    let (loses_member, loses_volume) = (loses(true), loses(false));
     // The volumes of one item in the trash share its name.
     lost.dedup();
     let volumes = lost.join(", ");
@@ -260,10 +262,14 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
     }
     if !volumes.is_empty() {
         term::note(&format!("lost with it: {volumes}"));
+    }
+    if loses_volume {
         term::note(
-            "their jobs are blocked until you run `slipway volume restore NAME --from-backup` or `slipway volume decommission NAME`; \
-             datastores are rebuilt from their backups",
+            "their jobs are blocked until you run `slipway volume restore NAME --from-backup` or `slipway volume decommission NAME`",
         );
+    }
+    if loses_member {
+        term::note("datastores are rebuilt from their backups: Redis and MySQL lose the writes since their last one");
     }
     if !snapshots.is_empty() {
         term::note(&format!("any snapshots that it had of {snapshots} are lost; a standby has none"));

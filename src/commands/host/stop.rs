@@ -76,7 +76,7 @@ pub(super) fn stop(config: &Config, args: &Stop) -> Result<()> {
         term::note("removed its data and its configuration");
         if is_member {
             term::note(&format!(
-                "if the cluster has other hosts, it is still a member; next, on one of them: slipway host remove {}",
+                "if `slipway host` on another host still lists it, run there: slipway host remove {}",
                 config.host
             ));
         }

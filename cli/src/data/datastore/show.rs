@@ -140,7 +140,8 @@ impl Chosen<'_> {
             (wanted.frozen, "it is frozen: nothing fails over"),
             (
                 state.cause == Cause::Rescue,
-                "every copy that was sure to be complete was lost: the last commits before that may be missing",
+                "every copy that was sure to be complete was lost: the last commits before that may be missing, \
+                 or all since its last backup if no other copy was left",
             ),
             (
                 state.sync.is_some_and(|sync| host(sync.seat) == host(state.primary.seat)),

@@ -35,7 +35,7 @@ pub(in crate::commands::host) fn is_movable(claim: &Claim) -> bool {
 }
 
 /// Whether the job has a volume that exists only on its host.
-fn is_pinned(claim: &Claim) -> bool {
+pub(in crate::commands::host) fn is_pinned(claim: &Claim) -> bool {
     claim.spec.volumes.iter().any(|mount| !mount.each_host)
 }
 
