@@ -233,7 +233,13 @@ impl Life {
             subject.next_write(cut_s).map_or(PATIENCE, |time| time + Duration::from_secs_f64(cut_s - began_s))
         };
         let both = self.subjects.iter().zip(&estimates);
-        let downtimes = both.map(|(subject, estimate)| estimate.cost.downtime_s.map(|_| wait(subject))).collect();
+        let downtimes = Vec::from_iter(both.map(|(subject, estimate)| estimate.cost.downtime_s.map(|_| wait(subject))));
+        // Before the host returns, while the logs still end with the failover.
+        for ((subject, estimate), downtime) in self.subjects.iter().zip(&estimates).zip(&downtimes) {
+            if (Loss { estimate: estimate.cost, downtime: *downtime, lost: Duration::ZERO }).is_beyond_estimate() {
+                say(&subject.database.story(&self.hosts.hosts[other]));
+            }
+        }
         Outage { struck, other, estimates, downtimes }
     }
 
