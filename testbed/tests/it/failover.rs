@@ -303,14 +303,31 @@ fn cluster_datastore_grows_from_one_host_and_outlives_its_primary() {
     life.lose_primaries("grow");
 }
 
-#[test]
-#[ignore = "slow: `script/test --all` runs it"]
-fn cluster_every_engine_gets_through_the_life_of_a_datastore() {
+/// Take every engine through a part of its life. Beside other tests, the whole of it outlasts the runner's limit for one test.
+fn live_through(steps: &[&str]) {
     let mut life = Life::begin(&Kind::ALL, failover::equipment(6 << 30, false));
     life.grow();
     life.lose_primaries("grow");
-    STEPS.iter().for_each(|step| life.step(step));
+    steps.iter().for_each(|step| life.step(step));
     testbed::say(&life.summary());
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_every_engine_gets_through_the_first_part_of_its_life() {
+    live_through(&STEPS[..5]);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_every_engine_gets_through_the_second_part_of_its_life() {
+    live_through(&STEPS[5..10]);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_every_engine_gets_through_the_third_part_of_its_life() {
+    live_through(&STEPS[10..]);
 }
 
 #[test]
