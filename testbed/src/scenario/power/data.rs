@@ -53,6 +53,9 @@ impl Workload for Blobs {
                 "200" | "404" => {
                     return Err(Failure::Lost(format!("upload {number}: status {status}, {} bytes", body.len())));
                 }
+                "503" if body.contains("copy_damaged") => {
+                    return Err(Failure::Lost(format!("upload {number}: {body}")));
+                }
                 _ => return Err(response.into()),
             };
         }
