@@ -130,6 +130,8 @@ fn cluster_three_hosts_fail_nothing_while_daemons_and_system_apps_restart() {
     pg::prepare(&hosts.hosts);
     let host = &hosts.hosts[0];
     let app = create(host, "pg8000==1.*");
+    // By default glibc repeats a query once, after 5 s. On a busy machine, `restart_slowly` keeps the resolver away for longer.
+    let _ = app.slipway_here(&["env", "set", "RES_OPTIONS=attempts:4"]).ok();
     let _ = app.slipway_here(&["resource", "add", "postgres"]).ok();
     let database = Database::of(host, "names", "DATABASE_URL");
     let _ = database.sql(host, "create table requests (id serial)").ok();
