@@ -9,7 +9,7 @@
 //! cell watch -> mirror -> controller_core::deployment -> transactions     (the leader among controllers)
 //! events watch -> buffer in memory -> streams
 //! ```
-//! Layers, each importing only those below it: `loops`, then `endpoints` and `operations`, then `changes`, then `records`.
+//! Layers, each importing only those below it: `loops` and `endpoints`, then `operations`, then `changes`, then `records`.
 //!
 //! Invariants: every change is one transaction with its events, numbered without gaps; one active deployment per app; env values never
 //! enter events or logs; an object is deleted with all its dependents or not at all. Failure model: crash-only; the next leader resumes

@@ -1,7 +1,7 @@
 //! Work of several steps. Each kind has its records in a table and implements [`runner::Operation`]; the runner does the rest.
 //!
-//! This layer imports `records` and `changes`. The kinds that act for a caller (`compose`, `import` and `restore`) also call the
-//! handlers of `endpoints`, so that a rule for creating an object holds for them as it does for a request.
+//! This layer imports `records` and `changes`. The kinds that act for a caller (`compose`, `import` and `restore`) make the
+//! same changes as the endpoints, so that a rule for creating an object holds for them as it does for a request.
 
 pub(crate) mod compose;
 pub(crate) mod datastore_restore;

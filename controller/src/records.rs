@@ -34,4 +34,5 @@ pub(crate) mod state;
 pub(crate) mod traces;
 pub(crate) mod trash;
 pub(crate) mod users;
+pub(crate) mod volumes;
 pub(crate) mod watch;

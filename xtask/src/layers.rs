@@ -154,12 +154,9 @@ pub(crate) const WITHOUT_APPS: &[&str] = &[
     "stdx",
 ];
 
-/// The directories of `controller/src`, lowest first. Each imports only from those before it, except for [`FOR_CALLERS`].
+/// The directories of `controller/src`, lowest first. Each imports only from those before it.
 pub(crate) const CONTROLLER_LAYERS: &[&[&str]] =
     &[&["records"], &["changes"], &["operations"], &["endpoints", "loops"]];
-
-/// The operations that take their steps through the handlers of endpoints, with their author's permissions.
-pub(crate) const FOR_CALLERS: &[&str] = &["compose", "import", "restore"];
 
 /// The source directories in which an import cycle may span at most [`CYCLE_FILES_MAX`] files.
 pub(crate) const ACYCLIC: &[&str] = &[

@@ -1,5 +1,8 @@
 //! Deletes an app and everything that belongs to it permanently. `trash` shares the first steps.
 
+pub(crate) mod new;
+pub(crate) mod settings;
+
 use std::collections::BTreeSet;
 
 use api::cell::{self, ONEOFFS};

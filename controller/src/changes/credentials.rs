@@ -1,5 +1,8 @@
 //! Writes tokens and SSH keys, and removes them: on request, to make room, and some days after they have expired.
 
+pub(crate) mod ssh_keys;
+pub(crate) mod tokens;
+
 use api::objects::{SSH_KEYS, TOKEN_NAMES, TOKENS, TokenRecord, USED};
 use api::users::TRACES;
 use os::clock::WallTime;

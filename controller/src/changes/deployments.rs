@@ -1,6 +1,7 @@
 //! Creates, reads, pauses and aborts deployment records. The deployer executes them.
 
 mod goal;
+pub(crate) mod new;
 pub(crate) mod queue;
 pub(crate) mod wake;
 

@@ -1,5 +1,8 @@
 //! Formations: the desired number of jobs of each process type.
 
+pub(crate) mod autoscale;
+pub(crate) mod scale;
+
 use std::collections::BTreeMap;
 
 use api::cell;
@@ -155,10 +158,10 @@ pub(crate) fn change(
         let old = controller.formation(&app, &release)?.map(|row| row.value.processes).unwrap_or_default();
         let (new, said) = wanted(&old);
         check(controller, &app, &release, &old, &new)?;
-        if let By::Call(call) = by
+        if let Some(principal) = by.principal()
             && new.values().any(|count| *count > 0)
         {
-            shared_volumes::check_start(controller, call.by(), &app, &release)?;
+            shared_volumes::check_start(controller, principal, &app, &release)?;
         }
         let before = app.clone();
         remember_tags(&mut app, &release, &said.new_tags)?;

@@ -4,6 +4,10 @@
 //! A pull announces the layers that it stores, so that the layers of an unfinished pull are garbage-collected. The artifact is created only
 //! when all layers exist. Creating it counts as storing them, so that a concurrent removal skips them.
 
+pub(crate) mod artifacts;
+pub(crate) mod proof;
+pub(crate) mod registries;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 use std::time::Duration;
@@ -23,7 +27,7 @@ use types::access::{Grant, Role};
 use types::app::{App, Artifact, Image, ImageOrigin, ImageScope, Release};
 use types::{ApiError, AppId, ArtifactId, Code, Digest, Fault};
 
-use crate::changes::garbage::artifacts;
+use crate::changes::garbage;
 use crate::changes::garbage::blob_store::remove_blobs;
 use crate::limits::{IMAGE_AGE, IMAGE_GRACE, IMAGE_IN_USE, IMAGE_ROOM_PERCENT, IMAGES_MAX};
 use crate::records::apps::system;
@@ -33,6 +37,7 @@ use crate::records::lookup::find_app_by_id;
 use crate::records::permissions;
 use crate::records::releases;
 use crate::records::state::Controller;
+use types::access::Principal;
 
 /// The users of some artifacts.
 pub(crate) struct Needs {
@@ -145,8 +150,8 @@ fn is_for(grant: &Grant, artifact: &Artifact) -> bool {
 }
 
 /// Refuse an artifact of apps that the caller does not see, as if it were not there.
-pub(crate) fn check_use(controller: &Controller, call: &Call, artifacts: &[ArtifactId]) -> Result<(), ApiError> {
-    let grant = &call.by().grant;
+pub(crate) fn check_use(controller: &Controller, by: &Principal, artifacts: &[ArtifactId]) -> Result<(), ApiError> {
+    let grant = &by.grant;
     if grant.role == Role::ClusterAdmin {
         return Ok(());
     }
@@ -248,8 +253,15 @@ pub(crate) fn note_use(controller: &Controller, id: &ArtifactId) -> Result<(), A
 /// Announce layers that are about to be stored. Layers that an artifact needs are not garbage.
 pub(crate) fn announce(controller: &Controller, call: &Call, layers: &[Digest]) -> Result<(), ApiError> {
     validate::layers(layers.len())?;
-    let new =
-        || Ok((artifacts::add_garbage(Change::new(), &artifacts::unneeded(&controller.store, layers, None)?), ()));
+    let new = || {
+        Ok((
+            garbage::artifacts::add_garbage(
+                Change::new(),
+                &garbage::artifacts::unneeded(&controller.store, layers, None)?,
+            ),
+            (),
+        ))
+    };
     controller.writer.commit(call, new)?;
     Ok(())
 }
@@ -291,10 +303,10 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, id: &ArtifactId) -> Re
         let found = ARTIFACTS.get(&controller.store, &[id.as_str()])?.filter(is_image);
         let row = found.ok_or_else(|| ApiError::not_found("image", id.as_str()))?;
         let mut needs = Needs::read(controller, slice::from_ref(&row.value))?;
-        if let By::Call(call) = by
-            && call.by().grant.role < Role::ClusterAdmin
+        if let Some(principal) = by.principal()
+            && principal.grant.role < Role::ClusterAdmin
         {
-            needs.check_removal(&call.by().grant, &row.value)?;
+            needs.check_removal(&principal.grant, &row.value)?;
             // Jobs are matched by their layers, so they may be of apps that the caller does not see.
             needs.jobs.iter_mut().for_each(|(_, job)| "a job".clone_into(job));
         }
@@ -303,7 +315,7 @@ pub(crate) fn remove(controller: &Controller, by: By<'_>, id: &ArtifactId) -> Re
             return Err(Fault::ImageInUse.error(format!("image {name} is used by {user}")));
         }
         // The layers are listed as garbage in case the controller dies before they are removed.
-        let (change, unneeded) = artifacts::remove(&controller.store, &row.value)?;
+        let (change, unneeded) = garbage::artifacts::remove(&controller.store, &row.value)?;
         let change = change.with(|txn| txn.delete(&IMAGE_USES.key(&[id.as_str()])));
         Ok((change.tell(None, "artifact_deletion", id.as_str(), json(&row.value)), unneeded))
     })?;

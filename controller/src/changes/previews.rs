@@ -2,6 +2,7 @@
 
 pub(crate) mod route;
 pub(crate) mod service;
+pub(crate) mod settings;
 pub(crate) mod sleep;
 
 use api::cell::PRESENCE;
@@ -43,7 +44,7 @@ pub(crate) fn check_hosts(controller: &Controller) -> Result<(), ApiError> {
 
 /// Whether the caller has only the role `app-preview` for the parent.
 fn is_restricted(by: By<'_>, parent: &App) -> bool {
-    matches!(by, By::Call(call) if !call.by().grant.allows(Role::AppDeploy, parent))
+    by.principal().is_some_and(|principal| !principal.grant.allows(Role::AppDeploy, parent))
 }
 
 /// Refuse the role `app-preview` a preview that another role has created, and that may therefore have secrets and real data.
@@ -242,7 +243,7 @@ pub(crate) fn end(controller: &Controller, by: By<'_>, app: &App, reason: &str) 
     trash::purge::belongings(controller, by, &app.id)?;
     let mut deleted = app_changes::remove(controller, by, app)?;
     // A loop has no caller who waits for the effect, and must not wait for a provider.
-    if matches!(by, By::Call(_)) {
+    if by.principal().is_some() {
         deleted.warnings = trash::purge::at_providers(controller, &resources);
     }
     log::info!(app:% = app.name, reason; "preview ended");

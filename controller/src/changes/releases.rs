@@ -1,5 +1,8 @@
 //! Checks a release, deploys a change of variables, and deletes a release.
 
+pub(crate) mod choice;
+pub(crate) mod new;
+
 use api::controller::HowToDeploy;
 use api::releases::{RELEASE_ROWS, StoredRelease};
 use controller_core::limits::RELEASE_BYTES_MAX;

@@ -99,7 +99,7 @@ pub(crate) fn check_unshared(
         if ![app.release.as_ref(), queue::of(controller, &app)?.coming()].contains(&Some(&release.id)) {
             continue;
         }
-        let is_visible = matches!(by, By::Call(call) if call.by().grant.allows(Role::AppRead, &app));
+        let is_visible = by.principal().is_some_and(|principal| principal.grant.allows(Role::AppRead, &app));
         let user = if is_visible { format!("app {}", app.name) } else { "another app".to_owned() };
         let error = Fault::VolumeInUse.error(format!("volume {name} of {} is mounted by {user}", owner.name));
         return Err(error.hint(

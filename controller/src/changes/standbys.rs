@@ -1,5 +1,7 @@
 //! Standby volumes: reading their state, promoting one, and keeping their records in step with moves.
 
+pub(crate) mod settings;
+
 use std::time::Duration;
 
 use api::cell::{HOSTS, PRESENCE, VOLUMES};

@@ -24,6 +24,7 @@ use super::follow;
 use crate::changes::deployments::queue;
 use crate::limits::COMMIT_TRIES_MAX;
 use crate::operations::compose::{self as operation, observe, status};
+use crate::records::change::Caller;
 use crate::records::harms::{self, Finding};
 use crate::records::ids::new_id;
 use crate::records::lookup::deployment_under_way;
@@ -48,7 +49,7 @@ const PAUSE_MS_MAX: u64 = 3_600_000;
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<ComposeStatus>, ApiError> {
     let mut cluster = observe::cluster(controller, call.param(0), None)?;
     cluster.members.retain(|_, member| call.by().grant.allows(Role::AppRead, &member.app));
-    status::of(controller, call, &cluster)
+    status::of(controller, &cluster)
 }
 
 /// `POST /compose/:project/plan`
@@ -127,7 +128,7 @@ fn repeated(controller: &Controller, call: &Call) -> Result<Option<String>, ApiE
     if run.id != id && run.earlier.iter().all(|(known, _)| known != id) {
         return Ok(None);
     }
-    if run.author != inputs::author(&call.with_harms(run.author.origin.harms.clone())) {
+    if run.author != inputs::author(&Caller::of(call).with_harms(run.author.origin.harms.clone())) {
         check::role(call, &observe::cluster(controller, call.param(0), None)?, Role::AppDeploy)?;
     }
     Ok(Some(id.to_owned()))
@@ -137,7 +138,7 @@ fn repeated(controller: &Controller, call: &Call) -> Result<Option<String>, ApiE
 fn begin_up(controller: &Controller, call: &Call, project: &ComposeProject) -> Result<Option<String>, ApiError> {
     let id = new_id(call.query("id").unwrap_or_default())?;
     let Request { project, plan, author, findings, .. } = &Request::read(controller, call, project)?;
-    let call = &decided(controller, call, author, findings.clone())?;
+    let caller = &decided(controller, call, author, findings.clone())?;
     let input = match COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.filter(|row| row.value.ended_ms.is_none())
     {
         None if matches!(plan.next(&[].into()), Next::Done) => return Ok(None),
@@ -152,12 +153,23 @@ fn begin_up(controller: &Controller, call: &Call, project: &ComposeProject) -> R
             input
         }
     };
-    begin(controller, call, &id, &ComposeWork::Up(Box::new(ComposeUp { input, ..ComposeUp::default() })))?;
+    begin(
+        controller,
+        caller,
+        call.param(0),
+        &id,
+        &ComposeWork::Up(Box::new(ComposeUp { input, ..ComposeUp::default() })),
+    )?;
     Ok(Some(id))
 }
 
-/// The call with which a run takes its steps, once the harms of its plan are accepted.
-fn decided(controller: &Controller, call: &Call, author: &Call, mut findings: Vec<Finding>) -> Result<Call, ApiError> {
+/// The caller for whom a run takes its steps, once the harms of its plan are accepted.
+fn decided(
+    controller: &Controller,
+    call: &Call,
+    author: &Call,
+    mut findings: Vec<Finding>,
+) -> Result<Caller, ApiError> {
     let all = Vec::from_iter(findings.iter().map(|finding| finding.harm.clone()));
     // A run pauses while its client builds, which can take longer than a confirmation lasts.
     if let Some(run) = COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.map(|row| row.value)
@@ -173,22 +185,21 @@ fn decided(controller: &Controller, call: &Call, author: &Call, mut findings: Ve
         let call = call.with_harms(vec![Harm { remark: String::new(), ..harm }]);
         audit::note_as(controller, &call, finding.app(), format!("project {}", call.param(0)), Some(action));
     }
+    let mut author = Caller::of(author);
     // A leader of an earlier version knows a confirmed run only by this mark.
     if !all.is_empty() && crate::records::cluster::hosts::need_visitors(controller, "harms").is_err() {
-        let mut author = inputs::author(author);
-        author.origin.is_person = true;
-        return Ok(inputs::call(&author, &[call.param(0)])?.with_harms(all));
+        author.principal.origin.is_person = true;
     }
     Ok(author.with_harms(all))
 }
 
 /// The record that follows `old`. A request with the input of the latest run joins that; any other replaces it.
-fn successor(call: &Call, id: &str, work: &ComposeWork, old: Option<&ComposeRun>) -> ComposeRun {
+fn successor(caller: &Caller, id: &str, work: &ComposeWork, old: Option<&ComposeRun>) -> ComposeRun {
     let mut run = ComposeRun {
         id: id.to_owned(),
         earlier: Vec::new(),
         written_ms: 0,
-        author: inputs::author(call),
+        author: inputs::author(caller),
         work: work.clone(),
         log: Vec::new(),
         lines: 0,
@@ -209,12 +220,18 @@ fn successor(call: &Call, id: &str, work: &ComposeWork, old: Option<&ComposeRun>
 }
 
 /// Write the record of a run in place of the project's previous one.
-fn begin(controller: &Controller, call: &Call, id: &str, work: &ComposeWork) -> Result<(), ApiError> {
+fn begin(
+    controller: &Controller,
+    caller: &Caller,
+    project: &str,
+    id: &str,
+    work: &ComposeWork,
+) -> Result<(), ApiError> {
     for _ in 0..COMMIT_TRIES_MAX {
-        let row = COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?;
+        let row = COMPOSE_RUNS.get(&controller.store, &[project])?;
         let old = row.as_ref().map(|row| &row.value);
         if old.is_some_and(|old| old.id == id)
-            || operation::put(controller, call.param(0), row.as_ref(), &successor(call, id, work, old))?
+            || operation::put(controller, project, row.as_ref(), &successor(caller, id, work, old))?
         {
             return Ok(());
         }
@@ -256,7 +273,13 @@ pub(crate) fn down(controller: &Controller, call: &Call) -> Result<ComposePlan, 
                 return Ok(down.plan);
             }
             let id = new_id(call.query("id").unwrap_or_default())?;
-            begin(controller, &decided(controller, call, call, findings)?, &id, &ComposeWork::Down(down))?;
+            begin(
+                controller,
+                &decided(controller, call, call, findings)?,
+                call.param(0),
+                &id,
+                &ComposeWork::Down(down),
+            )?;
             id
         }
     };

@@ -119,7 +119,7 @@ fn update(
 fn set(controller: &Controller, call: &Call, change: &ConnectionChange) -> Result<Connection, ApiError> {
     let (app, _) = controller.writer.commit(call, || {
         let app = controller.app(call.param(0))?.value;
-        super::previews::check_ordinary(&app, "be connected to a repository")?;
+        crate::changes::previews::settings::check_ordinary(&app, "be connected to a repository")?;
         let old = CONNECTIONS.get(&controller.store, &[app.id.as_str()])?;
         let old = old.map(|row| connections::opened(controller, row.value)).transpose()?;
         let connector = connector(controller, call, &app, old.as_ref().filter(|_| change.url.is_none()))?;

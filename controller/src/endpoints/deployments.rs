@@ -1,17 +1,16 @@
 //! Endpoints that create, list, pause, resume and abort deployments.
 
 use api::controller::{AbortDeployment, NewDeployment};
-use api::objects::{ACTIVE_DEPLOYMENTS, DEPLOYMENTS};
+use api::objects::ACTIVE_DEPLOYMENTS;
 use rpc_server::serve::Call;
 use types::access::Role;
 use types::app::{Deployment, DeploymentStatus};
-use types::{ApiError, DeploymentId, Fault};
+use types::{ApiError, Fault};
 
 use crate::changes;
-use crate::changes::deployments::{DeployRequest, queue};
-use crate::records::apps::services;
+use crate::changes::deployments::queue;
+use crate::records::change::Caller;
 use crate::records::change::Change;
-use crate::records::ids::{id_taken, new_id};
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{deployments, permissions};
@@ -37,44 +36,6 @@ fn visible(controller: &Controller, call: &Call, role: Role) -> Result<Deploymen
         return Err(missing());
     }
     permissions::check(call.by(), role, &app, app.name.as_str()).map(|()| deployment)
-}
-
-pub(crate) fn create(controller: &Controller, call: &Call, new: &NewDeployment) -> Result<Deployment, ApiError> {
-    if new.id.is_empty() {
-        return Err(ApiError::invalid("id", "is required: the release to deploy"));
-    }
-    crate::changes::previews::sleep::need_awake(controller, &controller.app(call.param(0))?.value)?;
-    let id = DeploymentId::parse(&new_id(&new.deployment)?).expect("a UUID is an id");
-    let (deployment, _) = controller.writer.commit(call, || {
-        let app = controller.app(call.param(0))?.value;
-        if let Some(known) = DEPLOYMENTS.get(&controller.store, &[id.as_str()])?.map(|row| row.value) {
-            // A retry after a lost response.
-            let is_same = known.app == app.id;
-            return if is_same { Ok((Change::new(), known)) } else { Err(id_taken("deployment", id.as_str())) };
-        }
-        let release = controller.release_of(&app, &new.id)?.value;
-        changes::shared_volumes::check_start(controller, call.by(), &app, &release)?;
-        let (change, release) = match super::releases::renewed(controller, call, &app, &release, &new.how)? {
-            Some(copy) => (copy.change, copy.release),
-            None => {
-                // A release of a time before names were claimed.
-                let names = services::of_release(&app, &release);
-                (services::claim(&controller.store, Change::new(), &app, names)?, release)
-            }
-        };
-        changes::deployments::begin(
-            controller,
-            change,
-            app,
-            &release,
-            id.clone(),
-            DeployRequest { how: &new.how, by: &call.by().name, made_from: None, undoes: None },
-        )
-    })?;
-    log::info!(app:% = deployment.app, deployment:% = deployment.id, release:% = deployment.new_release;
-        "deployment accepted");
-    changes::garbage::hurry(controller, &deployment.app);
-    Ok(deployment)
 }
 
 fn named(call: &Call, by: &AbortDeployment) -> String {
@@ -145,4 +106,9 @@ pub(crate) fn resume(controller: &Controller, call: &Call, _: &AbortDeployment) 
         deployment.progress.waiting = None;
         Ok(())
     })
+}
+
+/// `POST /apps/:app/deploy`
+pub(crate) fn create(controller: &Controller, call: &Call, new: &NewDeployment) -> Result<Deployment, ApiError> {
+    changes::deployments::new::create(controller, &Caller::of(call), call.param(0), new)
 }

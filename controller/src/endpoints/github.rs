@@ -1,8 +1,7 @@
 //! Endpoints for the cluster's GitHub App, and its part in connections.
 
 use api::controller::{
-    self as endpoints, ConnectionChange, ConnectionRecord, ForgeKind, GithubAppRecord, GithubRepositories,
-    GithubStatus, NewGithubApp, Restored,
+    self as endpoints, ConnectionChange, ConnectionRecord, ForgeKind, GithubRepositories, GithubStatus, NewGithubApp,
 };
 use api::keyring::Confidential;
 use api::objects::{CONNECTIONS, GITHUB_APP, LATEST};
@@ -12,12 +11,14 @@ use rpc_server::Service;
 use rpc_server::serve::Call;
 use types::{ApiError, Code, Fault};
 
-use crate::endpoints::routes::certificates;
+use crate::changes::cluster::github::{check_absent, store};
+use crate::changes::routes::certificates;
+use crate::records::change::Caller;
 use crate::records::change::{Change, json};
 use crate::records::cluster::hosts;
 use crate::records::dashboard::secure_host;
 use crate::records::state::Controller;
-use crate::records::{github, routes, secrets};
+use crate::records::{github, routes};
 
 pub(super) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {
     service
@@ -42,23 +43,6 @@ fn status(controller: &Controller) -> Result<GithubStatus, ApiError> {
     Ok(GithubStatus { app, webhook_url: webhook_url(controller, receiver::GITHUB_HOOK)? })
 }
 
-fn check_absent(controller: &Controller) -> Result<(), ApiError> {
-    GITHUB_APP.get(&controller.store, &[LATEST])?.map_or(Ok(()), |row| {
-        let error = Fault::Conflict.error(format!("this cluster has the GitHub App {}", row.value.app.name));
-        Err(error.hint("`slipway repo github --remove` removes it"))
-    })
-}
-
-fn store(controller: &Controller, call: &Call, mut record: GithubAppRecord) -> Result<(), ApiError> {
-    secrets::seal_texts(controller, GithubAppRecord::OWNER, record.secrets())?;
-    let stored = controller.writer.commit(call, || {
-        check_absent(controller)?;
-        let change = Change::new().with(|txn| GITHUB_APP.put_in(txn, &[LATEST], &record));
-        Ok((change.tell(None, "github_app", LATEST, json(&record.app)), ()))
-    });
-    stored.map(drop)
-}
-
 fn create(controller: &Controller, call: &Call, new: &NewGithubApp) -> Result<GithubStatus, ApiError> {
     if secure_host(&new.server).is_none_or(|host| !new.server.ends_with(&format!("://{host}"))) {
         return Err(ApiError::invalid("server", "must be an https URL without a path, such as https://github.com"));
@@ -67,16 +51,8 @@ fn create(controller: &Controller, call: &Call, new: &NewGithubApp) -> Result<Gi
     // The code works once.
     check_absent(controller)?;
     let record = forge::github_app::create(&|request| github::send(controller, &request), new, &call.by().name)?;
-    store(controller, call, record)?;
+    store(controller, &Caller::of(call), record)?;
     status(controller)
-}
-
-/// Take the App of a backup, unless this cluster has its own.
-pub(super) fn restore(controller: &Controller, call: &Call, record: &GithubAppRecord) -> Result<Restored, ApiError> {
-    if GITHUB_APP.get(&controller.store, &[LATEST])?.is_none() {
-        store(controller, call, record.clone())?;
-    }
-    Ok(Restored::default())
 }
 
 fn delete(controller: &Controller, call: &Call) -> Result<GithubStatus, ApiError> {

@@ -101,7 +101,7 @@ impl Request<'_> {
             Risk::Links => self.links(body.read()?),
             Risk::Import => self.new_links("the imported app", &body.read::<NewImport>()?.links),
             Risk::Proxies => self.proxies(&body.read()?),
-            Risk::ProxiesReset => self.proxies(&super::cluster::proxies::of_hosts(self.controller)?),
+            Risk::ProxiesReset => self.proxies(&crate::changes::cluster::proxies::of_hosts(self.controller)?),
             Risk::PreviewSettings => self.preview_settings(&body.read()?),
             Risk::PreviewEnd => self.preview_end(),
             Risk::Disconnection => self.disconnection(),

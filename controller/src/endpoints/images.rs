@@ -38,7 +38,7 @@ pub(crate) fn of_app(controller: &Controller, call: &Call) -> Result<AppImages, 
 /// `POST /apps/:app/images/:artifact/use`
 pub(crate) fn note_use(controller: &Controller, call: &Call) -> Result<(), ApiError> {
     let id = ArtifactId::parse(call.param(1)).map_err(|_| ApiError::not_found("image", call.param(1)))?;
-    images::check_use(controller, call, std::slice::from_ref(&id))?;
+    images::check_use(controller, call.by(), std::slice::from_ref(&id))?;
     images::note_use(controller, &id)
 }
 

@@ -8,16 +8,17 @@ use rpc_server::serve::Call;
 use types::{ApiError, AppId};
 
 use super::follow;
+use crate::changes::apps;
+use crate::changes::images::artifacts;
 use crate::changes::imports::{self, core};
-use crate::endpoints::apps;
-use crate::endpoints::images::artifacts;
+use crate::records::change::Caller;
 use crate::records::ids::{id_taken, new_id};
 use crate::records::state::Controller;
 use crate::records::{change, inputs};
 
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewImport) -> Result<Imported, ApiError> {
     let new = &core::without_project(new);
-    apps::check_new(call, &new.app)?;
+    apps::new::check_new(&Caller::of(call), &new.app)?;
     core::check(new)?;
     let id = new_id(&new.id)?;
     let app = match earlier(controller, call, &id, new)? {
@@ -41,12 +42,18 @@ fn begin(controller: &Controller, call: &Call, id: &str, new: &NewImport) -> Res
         let mut unowned = NewArtifact { app: String::new(), ..artifact.clone() };
         // The file must not decide the meaning of an image's name in other apps.
         unowned.image.iter_mut().for_each(|image| image.scope = types::app::ImageScope::Apps);
-        artifacts.push(artifacts::create(controller, call, &unowned)?.id.to_string());
+        artifacts.push(artifacts::create(controller, &Caller::of(call), &unowned)?.id.to_string());
     }
     let input = inputs::new_id();
     inputs::put(controller, &input, 0, &(new, artifacts))?;
-    let run = ImportRun { author: inputs::author(call), input, has_begun: false, failure: None, rolled_back_ms: None };
-    let created = apps::create_with(controller, call, &new.app, |change, app| {
+    let run = ImportRun {
+        author: inputs::author(&Caller::of(call)),
+        input,
+        has_begun: false,
+        failure: None,
+        rolled_back_ms: None,
+    };
+    let created = apps::new::create_with(controller, &Caller::of(call), &new.app, |change, app| {
         if earlier(controller, call, id, new)?.is_some() {
             return Err(id_taken("import", id));
         }

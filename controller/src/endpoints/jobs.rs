@@ -10,12 +10,12 @@ pub(crate) mod usage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::cell::{CLAIMS, ONEOFFS};
+use api::cell::ONEOFFS;
 use api::controller::{Deleted, Job, NewJob};
 use api::objects::{APPS, ARTIFACTS, RELEASES};
 use controller_core::validate;
 use rpc_server::serve::{Call, Exchange};
-use store_client::{Repeat, StoreClient, Txn};
+use store_client::{Repeat, Txn};
 use types::access::Role;
 use types::app::{App, Artifact, Map, Release};
 use types::cell::{OneOff, OneOffState};
@@ -25,9 +25,10 @@ use types::preview::PreviewPhase;
 use types::{ApiError, AppId, ArtifactId, Code, Fault, ProcessType};
 
 use crate::changes::images;
+use crate::changes::jobs::order_stop;
 use crate::changes::previews::sleep::need_awake;
 use crate::limits::JOB_SPECS_BYTES_MAX;
-use crate::limits::{COMMIT_TRIES_MAX, PLACEMENT_WAIT, PLACEMENT_WAIT_MAX, WAITING_MAX};
+use crate::limits::{PLACEMENT_WAIT, PLACEMENT_WAIT_MAX, WAITING_MAX};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::jobs::{self, convert, template, view};
 use crate::records::lookup::find_app_by_id;
@@ -72,39 +73,6 @@ pub(crate) fn stop(controller: &Controller, call: &Call) -> Result<Deleted, ApiE
         log::info!(app:% = app.name, job:% = job.id; "job stop requested");
     }
     Ok(Deleted { id: job.id.to_string(), jobs: u32::from(job.state != "down"), ..Deleted::default() })
-}
-
-/// Request a job's stop. It is not an error if the job has already ended.
-pub(crate) fn order_stop(store: &StoreClient, job: &Job, how: StopOrder) -> Result<(), ApiError> {
-    for _ in 0..COMMIT_TRIES_MAX {
-        let Some(txn) = stop_txn(store, job, how)? else { return Ok(()) };
-        if store.txn(view::marked(txn), Repeat::Harmless)?.succeeded {
-            return Ok(());
-        }
-    }
-    Err(ApiError::retryable(Code::Conflict, format!("job {} kept changing", job.id)))
-}
-
-fn stop_txn(store: &StoreClient, job: &Job, how: StopOrder) -> Result<Option<Txn>, ApiError> {
-    if let Some(mut row) = ONEOFFS.get(store, &[&job.uuid])? {
-        let same = row.value.stop == Some(how) || row.value.stop == Some(StopOrder::Kill);
-        if same {
-            return Ok(None);
-        }
-        row.value.stop = Some(how);
-        let txn = Txn::new().if_unchanged(&ONEOFFS.key(&[&job.uuid]), row.revision);
-        return Ok(Some(ONEOFFS.put_in(txn, &[&job.uuid], &row.value)));
-    }
-    let Some(host) = &job.host_id else { return Ok(None) };
-    let id = [host.as_str(), job.id.as_str()];
-    let Some(mut row) = CLAIMS.get(store, &id)? else { return Ok(None) };
-    let same = row.value.stop == Some(how) || (row.value.stop == Some(StopOrder::Kill));
-    if same {
-        return Ok(None);
-    }
-    row.value.stop = Some(how);
-    let txn = Txn::new().if_unchanged(&CLAIMS.key(&id), row.revision);
-    Ok(Some(CLAIMS.put_in(txn, &id, &row.value)))
 }
 
 /// The request for a job that runs once.
@@ -231,7 +199,7 @@ fn named(controller: &Controller, call: &Call, new: &NewJob) -> Result<Vec<Artif
     let artifacts = new.artifacts.iter().map(find).collect::<Result<Vec<_>, ApiError>>()?;
     let ids: Vec<ArtifactId> = artifacts.iter().map(|artifact| artifact.id.clone()).collect();
     if !datastores::lends(controller, &controller.app(call.param(0))?.value, &ids)? {
-        images::check_use(controller, call, &ids)?;
+        images::check_use(controller, call.by(), &ids)?;
     }
     Ok(artifacts)
 }
@@ -250,7 +218,7 @@ fn on_artifacts(controller: &Controller, call: &Call, app: &App, new: &NewJob) -
     let mut spec = template::on_artifacts(app, &artifacts, new, label);
     let previous = (!new.previous_slug.is_empty()).then(|| ARTIFACTS.get(&controller.store, &[&new.previous_slug]));
     if let Some(slug) = previous.transpose()?.flatten().map(|row| row.value) {
-        images::check_use(controller, call, std::slice::from_ref(&slug.id))?;
+        images::check_use(controller, call.by(), std::slice::from_ref(&slug.id))?;
         // The lower of a slug's two layers has its dependencies.
         let own = Some(slug.own_layers()).filter(|own| own.len() == 2 && slug.image.is_none() && spec.image.is_none());
         spec.previous_layer = own.map(|own| own[0].clone());

@@ -13,18 +13,18 @@ use controller_core::limits::EXTERNAL_ID_BYTES_MAX;
 use controller_core::validate;
 use rpc_server::serve::Call;
 use types::access::Role;
-use types::app::App;
 use types::provider::{Provider, Resource};
 use types::{ApiError, AppId, Code, Fault, ProviderId, ResourceId};
 
 use crate::changes;
+use crate::changes::resources::attachment::{self, Attachment};
 use crate::changes::resources::provider::{self, Rotation};
 use crate::changes::resources::revealed;
 use crate::records::change::{Caller, Change, json, now_text};
 use crate::records::ids::{id_taken, new_id};
 use crate::records::resources::{self, ROWS_PER_TXN};
 use crate::records::state::Controller;
-use crate::records::{permissions, secrets, trash};
+use crate::records::{secrets, trash};
 
 pub(crate) fn provider(controller: &Controller, call: &Call) -> Result<Provider, ApiError> {
     resources::find_provider(controller, call.param(0))
@@ -114,22 +114,10 @@ pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Resource, ApiE
     changes::resources::seen_by(controller, call, row.value)?.ok_or_else(|| changes::resources::missing(call.param(1)))
 }
 
-/// The apps that are named, for those who may give them resources and take them away.
-fn apps(controller: &Controller, call: &Call, named: &[String]) -> Result<Vec<App>, ApiError> {
-    if named.is_empty() && call.by().grant.role < Role::ClusterAdmin {
-        return Err(ApiError::invalid("apps", "is required: the app that the resource is for"));
-    }
-    let admin = |name: &String| {
-        let app = controller.app(name)?.value;
-        permissions::check(call.by(), Role::AppAdmin, &app, name).map(|()| app)
-    };
-    named.iter().map(admin).collect()
-}
-
 pub(crate) fn create(controller: &Controller, call: &Call, new: &NewResource) -> Result<Resource, ApiError> {
     let provider = resources::find_provider(controller, call.param(0))?;
     let id = ResourceId::parse(&new_id(&new.id)?).expect("a UUID is an id");
-    let for_apps = apps(controller, call, &new.apps)?;
+    let for_apps = attachment::apps(controller, &Caller::of(call), &new.apps)?;
     // Checked before and after the lookup, so that a concurrent delete or undelete cannot hide the id from both.
     trash::check_absent(&controller.store, id.as_str())?;
     if let Some(row) = RESOURCES.get(&controller.store, &[id.as_str()])? {
@@ -190,7 +178,7 @@ fn write(
         };
         secrets::seal_resource(controller, &mut resource)?;
         let mut change = Change::new();
-        for app in apps(controller, call, &known.apps)? {
+        for app in attachment::apps(controller, &Caller::of(call), &known.apps)? {
             change = resources::join(controller, change, &provider, &mut resource, &app)?;
         }
         Ok((resources::put(change, &resource, "resource"), resource))
@@ -233,42 +221,15 @@ fn purge(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
     revealed(controller, call, row.value)
 }
 
-/// The change that gives the resource in the path to the app in the path.
-fn attaching(controller: &Controller, call: &Call) -> Result<(Change, Resource), ApiError> {
-    let (provider, row) = changes::resources::find(controller, call)?;
-    let mut resource = row.value;
-    changes::resources::check_all(controller, call.by(), &resource)?;
-    let mut change = Change::new();
-    for app in apps(controller, call, &[call.param(2).to_owned()])? {
-        // It would be deleted with the preview.
-        let is_service = crate::records::previews::group_of(&app).is_some() && !resource.apps.is_empty();
-        if app.preview.is_some() && !is_service && !resource.apps.contains(&app.id) {
-            return Err(resources::datastores::not_for_previews());
-        }
-        change = resources::join(controller, change, &provider, &mut resource, &app)?;
-    }
-    Ok((resources::put(change, &resource, "resource"), resource))
+/// The resource and the app that the path names.
+pub(crate) fn in_path(call: &Call) -> Attachment<'_> {
+    Attachment { provider: call.param(0), resource: call.param(1), app: call.param(2) }
 }
 
 pub(crate) fn attach(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
-    revealed(controller, call, controller.writer.commit(call, || attaching(controller, call))?.0)
-}
-
-/// The resource and the app in the path, if the caller may take the one from the other.
-pub(crate) fn attachment(controller: &Controller, call: &Call) -> Result<(Resource, App), ApiError> {
-    let resource = changes::resources::find(controller, call)?.1.value;
-    let app = controller.app(call.param(2))?.value;
-    permissions::check(call.by(), Role::AppAdmin, &app, call.param(2))?;
-    if !resource.apps.contains(&app.id) {
-        return Err(ApiError::new(Code::Conflict, format!("app {} does not use resource {}", app.name, resource.id)));
-    }
-    Ok((resource, app))
+    revealed(controller, call, attachment::attach(controller, &Caller::of(call), in_path(call))?)
 }
 
 pub(crate) fn detach(controller: &Controller, call: &Call) -> Result<Resource, ApiError> {
-    let (resource, _) = controller.writer.commit(call, || {
-        let (mut resource, app) = attachment(controller, call)?;
-        Ok((resources::detach(&controller.store, &mut resource, &app.id)?, resource))
-    })?;
-    revealed(controller, call, resource)
+    revealed(controller, call, attachment::detach(controller, &Caller::of(call), in_path(call))?)
 }

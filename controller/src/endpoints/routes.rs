@@ -1,38 +1,27 @@
-//! Routes: one owner per domain and path, or per port.
+//! Endpoints that list, add, change and remove routes.
 
 pub(crate) mod acme;
 pub(crate) mod audience;
-pub(crate) mod certificates;
 pub(crate) mod domain;
 pub(crate) mod maintenance;
-mod names;
-mod ports;
-pub(crate) mod quota;
 pub(crate) mod traffic;
 
 use api::controller::{Deleted, NewRoute};
 use api::indexes::ROUTES_BY_APP;
 use api::objects::ROUTES;
-use controller_core::validate;
 use rpc_server::serve::Call;
 use types::AppId;
-use types::access::Role;
 use types::app::App;
-use types::audience::Audience;
-use types::route::{ANY_HOST, Policy, Route, RouteKind};
-use types::{ApiError, Code, Fault, ServiceName};
+use types::route::Route;
+use types::{ApiError, Fault};
 
+use crate::changes::routes::{self as changes, RouteRef, certificates};
 use crate::endpoints::etag;
-use crate::limits::{POLICY_BYTES_MAX, WEIGHTS_MAX};
-use crate::records::apps::services;
-use crate::records::change::{Change, json, now_text};
-use crate::records::cluster::hosts;
+use crate::records::change::Caller;
 use crate::records::index::Lookup;
-use crate::records::jobs::template::service_name;
+use crate::records::permissions;
 use crate::records::routes::{self};
 use crate::records::state::Controller;
-use crate::records::users::sign_in;
-use crate::records::{flynn, permissions};
 
 pub(crate) fn all(controller: &Controller, call: &Call) -> Result<Vec<Route>, ApiError> {
     let store = &controller.store;
@@ -46,176 +35,6 @@ pub(crate) fn all(controller: &Controller, call: &Call) -> Result<Vec<Route>, Ap
     };
     routes::sort(&mut routes);
     certificates::show_all(&controller.store, routes)
-}
-
-pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Route>, ApiError> {
-    let routes = routes::of_app(&controller.store, &controller.app(call.param(0))?.value)?;
-    routes.into_iter().map(|route| certificates::show(&controller.store, route)).collect()
-}
-
-fn service_of(app: &App, field: &str, text: &str) -> Result<ServiceName, ApiError> {
-    // The dashboard's service has no suffix.
-    let text = if text.is_empty() && app.id.as_str() == api::dashboard::APP_ID { api::dashboard::APP } else { text };
-    if text.is_empty() {
-        return service_name(app, "web").ok_or_else(|| ApiError::invalid(field, "is required"));
-    }
-    let service = ServiceName::parse(text).map_err(|error| ApiError::invalid(field, &error.to_string()))?;
-    if !services::may_claim(app, &service) {
-        let error = ApiError::invalid(
-            field,
-            &format!(
-                "{text} is not a service of app {}, whose services are named like {}-web",
-                app.name,
-                app.service_prefix()
-            ),
-        );
-        return Err(error.hint("add the route to the app that offers the service"));
-    }
-    Ok(service)
-}
-
-/// The route for all hosts gets the mistyped requests of every app, and its certificate is shown for them.
-fn check_any_host(call: &Call, route: &Route) -> Result<(), ApiError> {
-    if route.domain == ANY_HOST {
-        permissions::need_cluster_admin(call.by(), "the route for all hosts")
-    } else {
-        Ok(())
-    }
-}
-
-fn check_login(controller: &Controller, app: &App, route: &Route) -> Result<(), ApiError> {
-    if app.is_system() || app.datastore().is_some() {
-        return Err(ApiError::invalid("policy.login", "does not apply to the platform's own apps"));
-    }
-    // The dashboard would sign a cookie for any host name, also for one that leads to a stranger's server.
-    if route.domain == ANY_HOST {
-        return Err(ApiError::invalid("policy.login", "needs a route with a domain"));
-    }
-    crate::records::logins::check_hosts(&controller.store)
-}
-
-/// Give a route all that can be changed of it, and write it.
-fn settle(
-    controller: &Controller,
-    call: &Call,
-    app: &App,
-    route: Route,
-    new: &NewRoute,
-) -> Result<(Change, Route), ApiError> {
-    let route = Route {
-        service: service_of(app, "service", &new.service)?,
-        sticky: new.sticky,
-        leader: new.leader,
-        disable_keep_alives: new.disable_keep_alives,
-        drain_backends: new.drain_backends.unwrap_or(route.drain_backends),
-        policy: new.policy.clone().unwrap_or(route.policy),
-        ..route
-    };
-    let of_http = [
-        ("domain", !new.domain.is_empty()),
-        ("path", !matches!(new.path.as_str(), "" | "/")),
-        ("sticky", new.sticky),
-        ("disable_keep_alives", new.disable_keep_alives),
-    ];
-    if let Some((field, _)) = of_http.iter().find(|(_, is_set)| *is_set && route.kind == RouteKind::Tcp) {
-        return Err(ApiError::invalid(field, "applies only to HTTP routes"));
-    }
-    let is_usual = [0, controller.http_port].contains(&new.port) || controller.https_port == Some(new.port);
-    if route.kind == RouteKind::Http && !is_usual {
-        return Err(flynn::not_supported("an HTTP route on another port", "a TCP route has a port of its own"));
-    }
-    route.policy.check(route.kind)?;
-    if route.policy.login {
-        check_login(controller, app, &route)?;
-    }
-    if route.policy.needs_visitors_format() {
-        hosts::need_visitors(controller, "lists of addresses")?;
-    }
-    crate::changes::previews::route::check_closed(controller, app, &route)?;
-    if route.policy.weights.len() > WEIGHTS_MAX {
-        return Err(ApiError::invalid("policy.weights", &format!("may name at most {WEIGHTS_MAX} services")));
-    }
-    if json(&route.policy).len() > POLICY_BYTES_MAX {
-        return Err(ApiError::invalid("policy", &format!("may have at most {POLICY_BYTES_MAX} bytes as JSON")));
-    }
-    quota::check(controller, call, app, &route, new)?;
-    let mut names = vec![route.service.clone()];
-    for name in route.policy.weights.keys() {
-        names.push(service_of(app, "policy.weights", name.as_str())?);
-    }
-    let change = services::claim(&controller.store, Change::new(), app, names)?;
-    let (change, route) = certificates::settle(controller, change, route, new)?;
-    Ok((routes::put(change, app, &route), route))
-}
-
-/// Give a new route its domain and path or its port, if they can be had, and all else.
-pub(crate) fn establish(
-    controller: &Controller,
-    call: &Call,
-    app: &App,
-    mut route: Route,
-    new: &NewRoute,
-) -> Result<(Change, Route), ApiError> {
-    match new.kind.as_str() {
-        "" | "http" => {
-            route.domain = if new.domain == ANY_HOST { new.domain.clone() } else { validate::domain(&new.domain)? };
-            route.path = validate::path(&new.path)?;
-            check_any_host(call, &route)?;
-            crate::changes::previews::route::check_name(controller, call, app, &route)?;
-            names::check(controller, call, app, &route)?;
-        }
-        "tcp" => (route.kind, route.port) = (RouteKind::Tcp, ports::choose(controller, call, app, new.port)?),
-        _ => return Err(ApiError::invalid("type", "must be http or tcp")),
-    }
-    settle(controller, call, app, route, new)
-}
-
-/// The change that adds a route. Nothing is written.
-pub(crate) fn draft_new(controller: &Controller, call: &Call, new: &NewRoute) -> Result<(Change, Route), ApiError> {
-    let app = controller.app(call.param(0))?.value;
-    let mut route = routes::new_route(&app, service_of(&app, "service", &new.service)?, "");
-    route.drain_backends = new.created_at.is_none();
-    let (mut change, route) =
-        establish(controller, call, &app, route, &crate::changes::previews::route::protect(controller, &app, new)?)?;
-    if app.id.as_str() == api::dashboard::APP_ID {
-        change = sign_in::keep_host(controller, change, &route.domain)?;
-    }
-    Ok((
-        change.compared(&Policy::default(), &route.policy).authored("route", route.id.to_string(), Some(&app.id)),
-        route,
-    ))
-}
-
-fn guard_previews(controller: &Controller, call: &Call, route: &Route, before: &Audience) -> Result<(), ApiError> {
-    if Audience::of_policy(&route.policy).is_default() {
-        return Ok(());
-    }
-    crate::changes::audience::pass_on(controller, &controller.app(call.param(0))?.value, before)
-}
-
-pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
-    let (route, _) = controller.writer.commit(call, || draft_new(controller, call, new))?;
-    guard_previews(controller, call, &route, &Audience::default())?;
-    log::info!(route:% = route, service:% = route.service; "route added");
-    Ok(route)
-}
-
-fn duplicate(controller: &Controller, call: &Call, route: &Route) -> ApiError {
-    let owner = routes::owner(controller, route).filter(|app| call.by().grant.allows(Role::AppRead, app));
-    let owner = owner.map(|app| format!(" by app {}", app.name)).unwrap_or_default();
-    Fault::RouteTaken.error(format!("Duplicate route: {route} is used{owner}"))
-}
-
-pub(crate) fn find(controller: &Controller, call: &Call) -> Result<(App, Route), ApiError> {
-    let app = controller.app(call.param(0))?.value;
-    let missing = || ApiError::not_found("route", call.param(2));
-    let row = match call.param(2).contains('/') {
-        true => None,
-        false => ROUTES.get(&controller.store, &[call.param(2)])?,
-    };
-    let route = row.ok_or_else(missing)?.value;
-    let here = route.parent_ref == routes::parent_of(&app) && route.kind.as_str() == call.param(1);
-    if here { Ok((app, route)) } else { Err(missing()) }
 }
 
 pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Route, ApiError> {
@@ -238,44 +57,33 @@ pub(crate) fn check_client(controller: &Controller, call: &Call, new: &NewRoute)
     Err(error.hint(format!("use a client of the cluster's version, or send the query {query} to remove it")))
 }
 
-/// The change that updates a route. Nothing is written.
-pub(crate) fn draft_update(controller: &Controller, call: &Call, new: &NewRoute) -> Result<(Change, Route), ApiError> {
+/// The route that the path names.
+fn in_path(call: &Call) -> RouteRef<'_> {
+    RouteRef { app: call.param(0), kind: call.param(1), id: call.param(2) }
+}
+
+pub(crate) fn find(controller: &Controller, call: &Call) -> Result<(App, Route), ApiError> {
+    changes::find(controller, in_path(call))
+}
+
+pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<Route>, ApiError> {
+    changes::list(controller, &controller.app(call.param(0))?.value)
+}
+
+pub(crate) fn create(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
+    changes::create(controller, &Caller::of(call), call.param(0), new)
+}
+
+/// The route as an update would leave it. Nothing is written.
+pub(crate) fn draft_update(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
     etag::check(call, || one(controller, call))?;
-    let (app, route) = find(controller, call)?;
-    check_any_host(call, &route)?;
-    let other = |text: &str, now: &str| !text.is_empty() && text != now;
-    let fixed = [
-        ("type", other(&new.kind, route.kind.as_str())),
-        ("domain", other(&new.domain, &route.domain)),
-        ("path", other(&new.path, &route.path)),
-        ("port", route.kind == RouteKind::Tcp && ![0, route.port].contains(&new.port)),
-    ];
-    if let Some((field, _)) = fixed.iter().find(|(_, differs)| *differs) {
-        return Err(ApiError::invalid(field, "cannot be changed: add another route"));
-    }
-    let old = one(controller, call)?;
-    let (change, route) = settle(controller, call, &app, Route { updated_at: Some(now_text()), ..route }, new)?;
-    let change =
-        change.with_password(&app.id, old.policy.password_sha256.as_ref(), route.policy.password_sha256.as_ref());
-    Ok((change.compared(&old, &route), route))
+    Ok(changes::draft_update(controller, &Caller::of(call), in_path(call), new)?.1)
 }
 
 pub(crate) fn update(controller: &Controller, call: &Call, new: &NewRoute) -> Result<Route, ApiError> {
-    let before = Audience::of_policy(&find(controller, call)?.1.policy);
-    let (route, _) = controller.writer.commit(call, || draft_update(controller, call, new))?;
-    guard_previews(controller, call, &route, &before)?;
-    Ok(route)
+    changes::update(controller, &Caller::of(call), in_path(call), new, || etag::check(call, || one(controller, call)))
 }
 
 pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, ApiError> {
-    let (id, _) = controller.writer.commit(call, || {
-        let (app, route) = find(controller, call)?;
-        check_any_host(call, &route)?;
-        if route.owns_domain() && routes::of_domain(&controller.store, &route.domain)?.len() > 1 {
-            let error = ApiError::new(Code::Conflict, format!("route {} has routes below it", route.domain));
-            return Err(error.hint("remove the path routes of the domain first"));
-        }
-        Ok((routes::remove(Change::new(), &app, &route), route.id))
-    })?;
-    Ok(Deleted { id: id.to_string(), routes: 1, ..Deleted::default() })
+    changes::delete(controller, &Caller::of(call), in_path(call))
 }

@@ -9,10 +9,13 @@ use rpc_server::serve::{Call, Exchange};
 use types::app::Release;
 use types::{ApiError, Code};
 
+use crate::changes::cluster::{log_retention, proxies, route_timeouts};
+use crate::changes::formations::autoscale;
+use crate::changes::{self, standbys};
 use crate::endpoints::access::{audit, keys, oidc, protection, sessions, tokens, users};
 use crate::endpoints::apps::{self, garbage, links, summaries};
-use crate::endpoints::cluster::{alerts, backup, hosts, network, proxies, restore, scheduled_backups, sinks, status};
-use crate::endpoints::formations::{self, autoscale, expanded};
+use crate::endpoints::cluster::{alerts, backup, hosts, network, restore, scheduled_backups, sinks, status};
+use crate::endpoints::formations::{self, expanded};
 use crate::endpoints::images::{self, artifacts, download, pull, registries, upload};
 use crate::endpoints::jobs::{self, attach, logs, placement, tasks, usage};
 use crate::endpoints::releases::{self, builds, history, plans, promotion, stack};
@@ -22,6 +25,7 @@ use crate::endpoints::trash;
 use crate::endpoints::volumes::{self, storage};
 use crate::endpoints::{compose, deployments, etag, events, grpc, imports};
 use crate::records;
+use crate::records::change::Caller;
 use crate::records::cluster::retention;
 use crate::records::flynn::{self, Listener};
 use crate::records::state::Controller;
@@ -108,7 +112,9 @@ fn with_alerts(service: Service<Controller>) -> Service<Controller> {
 fn with_compose(service: Service<Controller>) -> Service<Controller> {
     service
         .on(&endpoints::COMPOSE, |c, call, ()| compose::list(c, call))
-        .on(&endpoints::DECLARED_SET, crate::operations::compose::declared::apply)
+        .on(&endpoints::DECLARED_SET, |c, call, body| {
+            crate::operations::compose::declared::apply(c, &Caller::of(call), call.param(0), body)
+        })
         .on(&endpoints::COMPOSE_EXPORT, |c, call, ()| compose::export(c, call))
         .on(&endpoints::COMPOSE_PLAN, |c, call, body| compose::plan(c, call, &body))
         .lines(&endpoints::COMPOSE_UP, |c, call, body, out| compose::up(c, call, &body, out))
@@ -126,8 +132,12 @@ fn with_network(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::HOST_PORT_RULE, |c, _, ()| records::routes::ports::rule(&c.store))
         .on(&endpoints::HOST_PORT_RULE_SET, network::set_host_port_rule)
         .raw(&endpoints::PROXIES, |c, _, out| etag::respond(out, &proxies::get(c)?))
-        .on(&endpoints::PROXIES_SET, |c, call, body| proxies::set(c, call, Some(&body)))
-        .on(&endpoints::PROXIES_DELETE, |c, call, ()| proxies::set(c, call, None))
+        .on(&endpoints::PROXIES_SET, |c, call, body| {
+            proxies::set(c, &Caller::of(call), Some(&body), || etag::check(call, || proxies::get(c)))
+        })
+        .on(&endpoints::PROXIES_DELETE, |c, call, ()| {
+            proxies::set(c, &Caller::of(call), None, || etag::check(call, || proxies::get(c)))
+        })
         .on(&endpoints::NETWORK_PROBE, |c, _, ()| network::probe(c))
         .on(&endpoints::ENCRYPTION, |c, _, ()| network::encryption(&c.store))
         .on(&endpoints::ENCRYPTION_CHANGE, network::change_encryption)
@@ -187,8 +197,12 @@ fn with_storage(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::VOLUME_MOVE_START, |c, call, body| volumes::moves::start(c, call, &body))
         .on(&endpoints::VOLUME_MOVE_CANCEL, |c, call, ()| volumes::moves::cancel(c, call))
         .on(&endpoints::VOLUME_MOVE, |c, call, ()| volumes::moves::one(c, call))
-        .on(&endpoints::STANDBY_SET, |c, call, body| volumes::standbys::set(c, call, &body))
-        .on(&endpoints::STANDBY_DELETE, |c, call, ()| volumes::standbys::delete(c, call))
+        .on(&endpoints::STANDBY_SET, |c, call, body| {
+            standbys::settings::set(c, &Caller::of(call), call.param(0), call.param(1), &body)
+        })
+        .on(&endpoints::STANDBY_DELETE, |c, call, ()| {
+            standbys::settings::delete(c, &Caller::of(call), call.param(0), call.param(1))
+        })
         .on(&endpoints::STANDBY_PROMOTE, |c, call, ()| volumes::standbys::promote(c, call))
         .lines(&endpoints::SNAPSHOT_CREATE, |c, call, body, out| storage::snapshot(c, call, &body, out))
         .on(&endpoints::TRASH, |c, call, ()| trash::list(c, call))
@@ -273,10 +287,12 @@ fn with_flynns(service: Service<Controller>, listener: Listener) -> Service<Cont
             crate::endpoints::flynn::push_elsewhere(c, call, exchange);
             Ok(())
         })
-        .raw(&endpoints::ROUTE_TIMEOUTS, |c, _, out| etag::respond(out, &super::cluster::route_timeouts::get(c)?))
-        .on(&endpoints::ROUTE_TIMEOUTS_SET, super::cluster::route_timeouts::set)
-        .on(&endpoints::LOG_RETENTION, |c, _, ()| super::cluster::log_retention::get(c))
-        .on(&endpoints::LOG_RETENTION_SET, |c, call, body| super::cluster::log_retention::set(c, call, &body))
+        .raw(&endpoints::ROUTE_TIMEOUTS, |c, _, out| etag::respond(out, &route_timeouts::get(c)?))
+        .on(&endpoints::ROUTE_TIMEOUTS_SET, |c, call, body| {
+            route_timeouts::set(c, &Caller::of(call), body, || etag::check(call, || route_timeouts::get(c)))
+        })
+        .on(&endpoints::LOG_RETENTION, |c, _, ()| log_retention::get(c))
+        .on(&endpoints::LOG_RETENTION_SET, |c, call, body| log_retention::set(c, &Caller::of(call), &body))
         .raw(&endpoints::SINKS, sinks::all)
         .on(&endpoints::SINK_CREATE, |c, call, body| sinks::create(c, call, &body))
         .on(&endpoints::SINK, |c, call, ()| sinks::one(c, call))
@@ -288,7 +304,7 @@ fn with_flynns(service: Service<Controller>, listener: Listener) -> Service<Cont
 fn with_objects(service: Service<Controller>, listener: Listener) -> Service<Controller> {
     service
         .on(&endpoints::APPS, |c, call, ()| apps::list(c, call))
-        .on(&endpoints::APP_CREATE, |c, call, body| apps::create(c, call, &body))
+        .on(&endpoints::APP_CREATE, |c, call, body| changes::apps::new::create(c, &Caller::of(call), &body))
         .on(&endpoints::APP, |c, call, ()| Ok(c.app(call.param(0))?.value))
         .on(&endpoints::APP_UPDATE, |c, call, body| apps::update(c, call, &body))
         .on(&endpoints::APP_META, |c, call, body| apps::set_meta(c, call, &body))
@@ -296,9 +312,13 @@ fn with_objects(service: Service<Controller>, listener: Listener) -> Service<Con
         .on(&endpoints::IMPORT, |c, call, body| imports::create(c, call, &body))
         .on(&endpoints::APP_DELETE, |c, call, ()| apps::delete(c, call))
         .on(&endpoints::KEEP, |c, _, ()| retention::of_cluster(&c.store))
-        .on(&endpoints::KEEP_SET, |c, call, body| crate::endpoints::cluster::retention::set(c, call, &body))
-        .on(&endpoints::AUTOSCALE_SET, |c, call, body| autoscale::set(c, call, &body))
-        .on(&endpoints::AUTOSCALE_DELETE, |c, call, ()| autoscale::remove(c, call))
+        .on(&endpoints::KEEP_SET, |c, call, body| changes::cluster::retention::set(c, &Caller::of(call), &body))
+        .on(&endpoints::AUTOSCALE_SET, |c, call, body| {
+            autoscale::set(c, &Caller::of(call), call.param(0), call.param(1), &body, None)
+        })
+        .on(&endpoints::AUTOSCALE_DELETE, |c, call, ()| {
+            autoscale::remove(c, &Caller::of(call), call.param(0), call.param(1))
+        })
         .raw(&endpoints::LINKS, |c, call, out| etag::respond(out, &links::list(c, call)?))
         .on(&endpoints::LINKS_SET, |c, call, body| links::set(c, call, &body))
         .on(&endpoints::RELEASE_DELETE, |c, call, ()| releases::delete(c, call))
@@ -308,7 +328,9 @@ fn with_objects(service: Service<Controller>, listener: Listener) -> Service<Con
         .on(&endpoints::PLAN, |c, call, body| plans::plan(c, call, &body))
         .on(&endpoints::RING, |c, _, ()| Ok(c.ring.call(&keyring::STATUS, &[], &())?))
         .on(&endpoints::RING_ROTATE, |c, call, ()| crate::endpoints::cluster::keyring::rotate(c, call))
-        .on(&endpoints::ARTIFACT_CREATE, |c, call, body| artifacts::create(c, call, &body))
+        .on(&endpoints::ARTIFACT_CREATE, |c, call, body| {
+            changes::images::artifacts::create(c, &Caller::of(call), &body)
+        })
         .raw(&endpoints::ARTIFACTS, |c, call, exchange| {
             exchange.json(
                 200,
@@ -316,7 +338,13 @@ fn with_objects(service: Service<Controller>, listener: Listener) -> Service<Con
             )
         })
         .raw(&endpoints::ARTIFACT, |c, call, exchange| {
-            exchange.json(200, &flynn::artifact(&call.by().grant.apps, &artifacts::one(c, call)?))
+            exchange.json(
+                200,
+                &flynn::artifact(
+                    &call.by().grant.apps,
+                    &changes::images::artifacts::find(c, &Caller::of(call), call.param(0))?,
+                ),
+            )
         })
         .on(&endpoints::IMAGES, |c, call, ()| images::list(c, call))
         .on(&endpoints::IMAGE_DELETE, |c, call, ()| images::delete(c, call))
@@ -331,9 +359,13 @@ fn with_objects(service: Service<Controller>, listener: Listener) -> Service<Con
         .on(&endpoints::SCALE, |c, call, body| formations::scale(c, call, &body))
         .on(&endpoints::TASKS, |c, call, ()| tasks::list(c, call))
         .on(&endpoints::TASK, |c, call, ()| tasks::one(c, call))
-        .on(&endpoints::TASK_SET, |c, call, body| tasks::set(c, call, &body))
+        .on(&endpoints::TASK_SET, |c, call, body| {
+            changes::tasks::set(c, &Caller::of(call), call.param(0), call.param(1), &body)
+        })
         .on(&endpoints::TASK_RUN, |c, call, ()| tasks::run(c, call))
-        .on(&endpoints::TASK_DELETE, |c, call, ()| tasks::delete(c, call))
+        .on(&endpoints::TASK_DELETE, |c, call, ()| {
+            changes::tasks::delete(c, &Caller::of(call), call.param(0), call.param(1))
+        })
         .on(&endpoints::DEPLOY, |c, call, body| deployments::create(c, call, &body))
         .on(&endpoints::DEPLOYMENTS, |c, call, ()| deployments::list(c, call))
         .on(&endpoints::DEPLOYMENT, |c, call, ()| deployments::one(c, call))

@@ -30,6 +30,7 @@ use crate::records::jobs::{tasks, template};
 use crate::records::lookup::deployment_under_way;
 use crate::records::permissions;
 use crate::records::state::Controller;
+use crate::records::volumes::missing;
 use crate::records::{flynn, formations, releases};
 
 /// The volumes of an app, with the jobs that may have them.
@@ -78,10 +79,6 @@ impl There {
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<AppVolume>, ApiError> {
     let app = controller.app(call.param(0))?.value;
     Ok(There::read(&controller.store, &app.id)?.of_app(&app).map(|(_, volume)| volume).collect())
-}
-
-fn missing(name: &str) -> ApiError {
-    ApiError::not_found("volume", name).hint("`slipway volume` lists them")
 }
 
 /// `GET /apps/:app/volumes/:volume`

@@ -8,6 +8,7 @@ mod copy;
 pub(crate) mod declared;
 mod down;
 pub(crate) mod execute;
+pub(crate) mod harms;
 mod homes;
 pub(crate) mod items;
 pub(crate) mod observe;
@@ -80,7 +81,7 @@ impl Operation for Compose {
         if self.id != row.value.id {
             *self = Compose::resume(controller, row)?;
         }
-        let call = inputs::call(&row.value.author, &[&row.id])?;
+        let caller = inputs::caller(&row.value.author);
         let mut run = row.value.clone();
         // A controller of an earlier release may have led meanwhile, and users have moved on.
         let due_ms = run.wait.as_ref().map_or(run.written_ms, |(_, deadline_ms)| *deadline_ms);
@@ -92,8 +93,8 @@ impl Operation for Compose {
         let mut work = run.work.clone();
         let mut progress = Progress(&mut run);
         let outcome = match &mut work {
-            ComposeWork::Up(up) => up::step(controller, &call, up, &mut self.up, &mut progress),
-            ComposeWork::Down(down) => down::step(controller, &call, down, &mut progress),
+            ComposeWork::Up(up) => up::step(controller, &caller, &row.id, up, &mut self.up, &mut progress),
+            ComposeWork::Down(down) => down::step(controller, &caller, &row.id, down, &mut progress),
         };
         let delay = match (self.retries.judge(outcome)?, &mut work) {
             (Ok(delay), _) => delay,

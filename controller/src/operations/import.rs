@@ -41,7 +41,7 @@ fn attempt(controller: &Controller, row: &Row<ImportRecord>, run: &ImportRun) ->
     }
     let outcome = input.and_then(|(new, artifacts)| {
         let app = controller.app(begun.app.as_str())?.value;
-        Attempt::new(controller, &inputs::call(&run.author, &[])?, &row.id, &app, &new).run(artifacts)
+        Attempt::new(controller, &inputs::caller(&run.author), &row.id, &app, &new).run(artifacts)
     });
     let Err(error) = outcome else { return Ok(()) };
     let failed = controller.writer.commit(By::Platform, || {

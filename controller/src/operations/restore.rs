@@ -8,7 +8,6 @@ use std::time::Duration;
 use api::controller::{BackupObject, DomainMigration, RestoreRun};
 use api::objects::{LATEST, RESTORE_RUNS, RESTORES};
 use os::clock::WallTime;
-use rpc_server::serve::Call;
 use store_client::table::{Row, Table};
 use store_client::{Repeat, Txn};
 use types::app::App;
@@ -16,8 +15,9 @@ use types::operation::Operation as Listed;
 use types::{ApiError, Code};
 
 use super::runner::{Open, Operation, Retries, State};
-use crate::endpoints::cluster::restore::objects;
-use crate::endpoints::routes::domain;
+use crate::changes;
+use crate::changes::routes::domain;
+use crate::records::change::Caller;
 use crate::records::change::{Change, now_text};
 use crate::records::cluster::restore;
 use crate::records::inputs;
@@ -52,12 +52,12 @@ pub(crate) fn put(
 
 /// Restore the next object. Returns whether the restore is complete.
 fn advance(controller: &Controller, run: &mut RestoreRun) -> Result<bool, ApiError> {
-    let call = inputs::call(&run.author, &[&run.backup])?;
+    let caller = inputs::caller(&run.author);
     if run.restored == run.staged {
-        return finish(controller, &call);
+        return finish(controller, &caller, &run.backup);
     }
     let restored = inputs::get(controller, &run.input, run.restored)
-        .and_then(|object: BackupObject| objects::restore(controller, &call, &object))
+        .and_then(|object: BackupObject| changes::restore::object(controller, &caller, &object))
         .map_err(|error| ApiError {
             message: format!("object {} of the backup: {}", run.restored, error.message),
             ..error
@@ -72,10 +72,10 @@ fn advance(controller: &Controller, run: &mut RestoreRun) -> Result<bool, ApiErr
 }
 
 /// Add some routes under this cluster's domain, or record the end once there are all. Returns whether it has ended.
-fn finish(controller: &Controller, call: &Call) -> Result<bool, ApiError> {
-    let committed = controller.writer.commit(call, || {
-        let row = RESTORES.get(&controller.store, &[LATEST])?.filter(|row| row.value.backup.id == call.param(0));
-        let begun = row.ok_or_else(|| ApiError::not_found("restore of backup", call.param(0)))?.value;
+fn finish(controller: &Controller, caller: &Caller, backup: &str) -> Result<bool, ApiError> {
+    let committed = controller.writer.commit(caller, || {
+        let row = RESTORES.get(&controller.store, &[LATEST])?.filter(|row| row.value.backup.id == backup);
+        let begun = row.ok_or_else(|| ApiError::not_found("restore of backup", backup))?.value;
         if begun.completed_at.is_some() {
             return Ok((Change::new(), true));
         }

@@ -26,6 +26,7 @@ use self::line::Line;
 use crate::limits::COMMIT_TRIES_MAX;
 use crate::records::events::large;
 use crate::records::jobs::view;
+use types::harm::Harm;
 
 /// A request as the audit log records it: without the query, which may hold secrets.
 pub(crate) fn request(call: &Call) -> String {
@@ -69,7 +70,7 @@ pub(crate) enum By<'a> {
     Platform,
 }
 
-/// The identity and the request of a caller, for work that outlives the request.
+/// The identity and the request of a caller. A change applies its permissions, also after the request has ended.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     pub(crate) principal: Principal,
@@ -81,22 +82,40 @@ impl Caller {
     pub(crate) fn of(call: &Call) -> Caller {
         Caller { principal: call.by().clone(), request: request(call) }
     }
+
+    /// A copy whose accepted harms are these.
+    pub(crate) fn with_harms(&self, harms: Vec<Harm>) -> Caller {
+        let mut caller = self.clone();
+        caller.principal.origin.harms = harms;
+        caller
+    }
 }
 
 impl<'a> By<'a> {
-    /// The first app of a caller that is limited to some.
-    fn tenant(self) -> Option<&'a AppId> {
+    /// The caller whose permissions apply.
+    pub(crate) fn principal(self) -> Option<&'a Principal> {
         match self {
-            By::Call(call) => call.by().grant.apps.first(),
-            By::Caller(caller) => caller.principal.grant.apps.first(),
+            By::Call(call) => Some(call.by()),
+            By::Caller(caller) => Some(&caller.principal),
             By::Platform => None,
         }
+    }
+
+    /// The first app of a caller that is limited to some.
+    fn tenant(self) -> Option<&'a AppId> {
+        self.principal()?.grant.apps.first()
     }
 }
 
 impl<'a> From<&'a Call> for By<'a> {
     fn from(call: &'a Call) -> By<'a> {
         By::Call(call)
+    }
+}
+
+impl<'a> From<&'a Caller> for By<'a> {
+    fn from(caller: &'a Caller) -> By<'a> {
+        By::Caller(caller)
     }
 }
 

@@ -3,6 +3,8 @@
 //! A request that lacks a confirmation leaves a row. Once a person has confirmed that row in a browser, the same credential can do
 //! the harms in it, and no other. The rows are no changes of an object, so they are written without the writer.
 
+pub(crate) mod data;
+
 use api::controller::Confirmation;
 use api::dashboard::CONFIRM_PATH;
 use api::objects::CONFIRMATIONS;

@@ -6,7 +6,6 @@
 use api::controller::{Author, InputPart};
 use api::keyring::Confidential;
 use api::objects::INPUTS;
-use rpc_server::serve::Call;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use store_client::{Repeat, Txn};
@@ -14,7 +13,8 @@ use types::access::Principal;
 use types::{ApiError, Code};
 
 use crate::limits::OPERATION_AGE;
-use crate::records::change::{self, event_key, json};
+use crate::records::change::Caller;
+use crate::records::change::{event_key, json};
 use crate::records::secrets;
 use crate::records::state::Controller;
 
@@ -23,17 +23,15 @@ const PART_BYTES: usize = 256 * 1024;
 /// The owner of these values for the keyring, which takes anything of the form of an id.
 const OWNER: &str = "operation-inputs";
 
-pub(crate) fn author(call: &Call) -> Author {
-    let Principal { name, grant, ends_ms, origin } = call.by().clone();
-    Author { name, grant, ends_ms, origin, request: change::request(call) }
+pub(crate) fn author(caller: &Caller) -> Author {
+    let Principal { name, grant, ends_ms, origin } = caller.principal.clone();
+    Author { name, grant, ends_ms, origin, request: caller.request.clone() }
 }
 
-/// The call with which an operation uses the handlers of endpoints, so that they apply its author's permissions.
-pub(crate) fn call(author: &Author, params: &[&str]) -> Result<Call, ApiError> {
-    let Author { name, grant, ends_ms, origin, .. } = author.clone();
-    let by = Principal { name, grant, ends_ms, origin };
-    let call = Call::on_behalf_of(by, &author.request);
-    Ok(call.ok_or_else(|| ApiError::invalid("the operation's request", "is damaged"))?.with_params(params))
+/// The caller for whom an operation makes its changes.
+pub(crate) fn caller(author: &Author) -> Caller {
+    let Author { name, grant, ends_ms, origin, request } = author.clone();
+    Caller { principal: Principal { name, grant, ends_ms, origin }, request }
 }
 
 pub(crate) fn new_id() -> String {

@@ -18,11 +18,7 @@ use crate::records::index;
 
 /// A record without content, deleted now.
 pub(crate) fn blank(id: String, name: String, by: By<'_>, owners: Vec<App>) -> TrashRecord {
-    let deleted_by = match by {
-        By::Call(call) => call.by().name.clone(),
-        By::Caller(caller) => caller.principal.name.clone(),
-        By::Platform => String::new(),
-    };
+    let deleted_by = by.principal().map(|principal| principal.name.clone()).unwrap_or_default();
     TrashRecord {
         id,
         name,

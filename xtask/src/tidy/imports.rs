@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::layers::{ACYCLIC, CONTROLLER_LAYERS, CYCLE_FILES_MAX, FOR_CALLERS};
+use crate::layers::{ACYCLIC, CONTROLLER_LAYERS, CYCLE_FILES_MAX};
 
 /// The path of a module from its crate's root.
 type Module = Vec<String>;
@@ -34,9 +34,7 @@ fn upward_imports(graph: &Graph) -> Vec<String> {
         CONTROLLER_LAYERS.iter().position(|names| module.first().is_some_and(|top| names.contains(&top.as_str())))
     };
     let edges = graph.iter().flat_map(|(from, all)| all.iter().map(move |to| (from, to)));
-    let acts_for_caller = |module: &Module| matches!(&module[..], [top, kind, ..] if top == "operations" && FOR_CALLERS.contains(&kind.as_str()));
     edges
-        .filter(|(from, to)| !(acts_for_caller(from) && to.first().is_some_and(|top| top == "endpoints")))
         .filter(|(from, to)| layer(from).zip(layer(to)).is_some_and(|(own, other)| other >= own && from[0] != to[0]))
         .map(|(from, to)| {
             format!("controller/src/{}.rs imports {}, which is not below it", from.join("/"), to.join("::"))
@@ -129,5 +127,13 @@ mod tests {
             graph(&files.map(|(path, text)| (path.split('/').map(str::to_owned).collect(), text.to_owned())).into());
         assert_eq!(Vec::from_iter(cycles(&graph).iter().map(BTreeSet::len)), [3]);
         assert_eq!(upward_imports(&graph), ["controller/src/records/app.rs imports loops, which is not below it"]);
+    }
+
+    #[test]
+    fn operation_may_not_import_an_endpoint() {
+        let files = [("endpoints", ""), ("operations", ""), ("operations/compose", "use crate::endpoints::apps;")];
+        let graph =
+            graph(&files.map(|(path, text)| (path.split('/').map(str::to_owned).collect(), text.to_owned())).into());
+        assert_eq!(upward_imports(&graph).len(), 1);
     }
 }

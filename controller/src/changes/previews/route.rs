@@ -4,7 +4,6 @@ use api::certificates::CERTIFICATES;
 use api::controller::NewRoute;
 use api::objects::{PREVIEW_CERTIFICATES_SETTING, SETTINGS, Setting};
 use controller_core::preview::{CERTIFICATES_PER_WEEK_MAX, take_certificate};
-use rpc_server::serve::Call;
 use types::access::Guarded as _;
 use types::app::App;
 use types::audience::{Admission, Audience};
@@ -20,6 +19,7 @@ use crate::records::lookup::find_app_by_id;
 use crate::records::routes::{self, acme};
 use crate::records::state::Controller;
 use crate::records::{previews, protection};
+use types::access::Principal;
 
 /// The domain below which an app's previews are.
 pub(crate) fn zone(controller: &Controller, parent: &App, settings: &PreviewSettings) -> Result<String, ApiError> {
@@ -182,10 +182,10 @@ pub(crate) fn model(controller: &Controller, preview: &Preview) -> Result<App, A
 }
 
 /// Refuse the role `app-preview` a host name other than its preview's, which production may want later.
-pub(crate) fn check_name(controller: &Controller, call: &Call, app: &App, route: &Route) -> Result<(), ApiError> {
+pub(crate) fn check_name(controller: &Controller, by: &Principal, app: &App, route: &Route) -> Result<(), ApiError> {
     let Some(Preview { host, is_restricted: true, .. }) = app.preview.as_deref() else { return Ok(()) };
     let is_own = route.domain == *host || route.domain.ends_with(&format!(".{host}"));
-    if is_own || previews::may_deploy_parent(&call.by().grant, app) || !protection::is_strict(&controller.store)? {
+    if is_own || previews::may_deploy_parent(&by.grant, app) || !protection::is_strict(&controller.store)? {
         return Ok(());
     }
     let error = Fault::RoleTooSmall.error(format!("the role app-preview cannot take the domain {}", route.domain));

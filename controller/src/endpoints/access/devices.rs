@@ -10,6 +10,7 @@ use types::access::Role;
 use types::{ApiError, Code};
 
 use super::{sessions, tokens};
+use crate::changes::credentials::tokens::is_name_char;
 use crate::limits::{CEREMONY_LASTS_MS, SESSIONS_PER_USER_MAX};
 use crate::records::change::{self, By, Caller, Change, json};
 use crate::records::state::Controller;
@@ -85,7 +86,7 @@ pub(super) fn sign_in(
     let Some(approval) = approved()? else { return Ok(None) };
     let user = users::get(store, &approval.user)?;
     let principal = credentials::person(store, &user, None)?;
-    let machine: String = request.machine.chars().filter(|c| tokens::is_name_char(*c)).take(40).collect();
+    let machine: String = request.machine.chars().filter(|c| is_name_char(*c)).take(40).collect();
     let name = format!("{}-{}", if machine.is_empty() { "cli" } else { &machine }, code[..4].to_ascii_lowercase());
     let whole = (principal.grant.clone(), credentials::owned_by(&user, Some(Role::ClusterAdmin)));
     let (record, made) = tokens::draft(principal.name.clone(), &name, whole, None);

@@ -11,7 +11,7 @@ use types::host::StopOrder;
 use types::operation::Operation;
 use types::{ApiError, Code};
 
-use crate::endpoints::{deployments, jobs};
+use crate::endpoints::deployments;
 use crate::operations;
 use crate::records::audit;
 use crate::records::change::{Change, author, json};
@@ -27,7 +27,7 @@ pub(super) fn stop(controller: &Controller, call: &Call, user: &UserRecord) -> R
         let Some(row) = ONEOFFS.get(store, &[uuid])?.filter(|row| row.value.stop != Some(StopOrder::Kill)) else {
             continue;
         };
-        jobs::order_stop(store, &convert::from_oneoff(&row.value), StopOrder::Kill)?;
+        crate::changes::jobs::order_stop(store, &convert::from_oneoff(&row.value), StopOrder::Kill)?;
         let job = format!("the one-off job {uuid:.8} of {}", row.value.spec.app_name);
         audit::note_as(
             controller,

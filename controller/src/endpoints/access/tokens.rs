@@ -1,7 +1,7 @@
 //! Creates, lists and revokes tokens.
 
 use api::controller::{Deleted, Holdings, MadeToken, NewToken, RevokedToken, Whoami};
-use api::indexes::{TOKENS_BY_HOLDER, holders, owner};
+use api::indexes::TOKENS_BY_HOLDER;
 use api::objects::{TOKEN_NAMES, TOKENS, TokenRecord, USED};
 use os::clock::WallTime;
 use rpc_server::serve::Call;
@@ -12,8 +12,9 @@ use types::{ApiError, Code, KeyId};
 use super::bearer::MARK;
 use super::delegation::{self, Reach};
 use super::holdings;
-use crate::changes::credentials::{name_key, put_token, remove_token};
-use crate::limits::{OWNED_CREDENTIALS_MAX, TOKEN_NAME_CHARS_MAX, TOKENS_MAX};
+use crate::changes::credentials::tokens::{add, check_name, full_limit};
+use crate::changes::credentials::{name_key, remove_token};
+use crate::limits::OWNED_CREDENTIALS_MAX;
 use crate::records::change::{Change, now_text};
 use crate::records::credentials::{self, is_expired_token};
 use crate::records::ids::digest;
@@ -34,21 +35,6 @@ fn metrics_grant(by: &Principal, new: &NewToken) -> Result<(Grant, Ownership), A
         Grant::metrics(),
         Ownership { is_service: new.service || by.origin.ownership.user_id.is_some(), ..Ownership::default() },
     ))
-}
-
-pub(super) fn is_name_char(c: char) -> bool {
-    c.is_alphanumeric() || matches!(c, '-' | '_' | '.' | '@')
-}
-
-pub(crate) fn check_name(name: &str) -> Result<(), ApiError> {
-    let fits = !name.is_empty() && name.chars().count() <= TOKEN_NAME_CHARS_MAX;
-    match fits && name.chars().all(is_name_char) {
-        true => Ok(()),
-        false => Err(ApiError::invalid(
-            "name",
-            &format!("must be 1 to {TOKEN_NAME_CHARS_MAX} letters, digits, -, _, . or @"),
-        )),
-    }
 }
 
 /// The record of a new token, and its secret.
@@ -112,23 +98,6 @@ pub(super) fn add_or_make_room(store: &StoreClient, record: &TokenRecord) -> Res
         return Err(error.hint("remove unused tokens: `slipway token list` shows when each was last used"));
     };
     Ok((remove_token(Change::new(), &expired.value), false))
-}
-
-/// The key of the index under which a further token like this one would exceed a limit, and that limit.
-pub(crate) fn full_limit(store: &StoreClient, token: &Token) -> Result<Option<(String, usize)>, ApiError> {
-    let by_holder = Lookup::new(store, &TOKENS, &TOKENS_BY_HOLDER)?;
-    for key in holders(&token.grant, &token.ownership) {
-        let max = if owner(&token.ownership).as_ref() == Some(&key) { OWNED_CREDENTIALS_MAX } else { TOKENS_MAX };
-        if by_holder.entries(&[&key])?.len() >= max {
-            return Ok(Some((key, max)));
-        }
-    }
-    Ok(None)
-}
-
-/// The change that adds a new token.
-pub(crate) fn add(record: &TokenRecord) -> Change {
-    put_token(Change::new().with(|txn| txn.if_absent(&TOKENS.key(&[record.token.id.as_str()]))), record)
 }
 
 fn reachable(store: &StoreClient, by: &Principal) -> Result<Vec<TokenRecord>, ApiError> {

@@ -1,86 +1,17 @@
-//! App links: the other apps that an app's jobs may connect to.
+//! Endpoints for the links of an app.
 
-use std::collections::BTreeSet;
-
-use api::cell::LINKS;
 use rpc_server::serve::Call;
-use types::access::Role;
-use types::app::App;
-use types::{ApiError, AppId, AppName, Code};
+use types::{ApiError, AppName};
 
+use crate::changes::links;
 use crate::endpoints::etag;
-use crate::limits::LINKS_MAX;
-use crate::records::change::{Change, json};
+use crate::records::change::Caller;
 use crate::records::state::Controller;
-use crate::records::{permissions, resources};
-
-/// The names of the linked apps, without deleted ones and without those in `hidden`.
-fn names(controller: &Controller, linked: &BTreeSet<AppId>, hidden: &BTreeSet<AppId>) -> Vec<AppName> {
-    let mut names: Vec<AppName> =
-        linked.difference(hidden).filter_map(|app| Some(controller.app(app.as_str()).ok()?.value.name)).collect();
-    names.sort();
-    names
-}
-
-/// An app's links, and those of them that exist for its resources. Only a cluster-admin sees and changes the latter.
-fn current(controller: &Controller, call: &Call, app: &App) -> Result<(BTreeSet<AppId>, BTreeSet<AppId>), ApiError> {
-    let linked = LINKS.get(&controller.store, &[app.id.as_str()])?.map(|row| row.value).unwrap_or_default();
-    if call.by().grant.role == Role::ClusterAdmin {
-        return Ok((linked, BTreeSet::new()));
-    }
-    let hidden = &resources::linked_owners(&controller.store, &app.id)? & &linked;
-    Ok((linked, hidden))
-}
 
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<AppName>, ApiError> {
-    let (linked, hidden) = current(controller, call, &controller.app(call.param(0))?.value)?;
-    Ok(names(controller, &linked, &hidden))
+    links::list(controller, &Caller::of(call), call.param(0))
 }
 
-/// Replace the links. A new link needs `app-admin` on its target, whose services it opens; one that stays or goes needs nothing more.
 pub(crate) fn set(controller: &Controller, call: &Call, requested: &[AppName]) -> Result<Vec<AppName>, ApiError> {
-    if requested.len() > LINKS_MAX {
-        return Err(ApiError::invalid("links", &format!("names more than {LINKS_MAX} apps")));
-    }
-    let ((linked, hidden), _) = controller.writer.commit(call, || {
-        etag::check(call, || list(controller, call))?;
-        let app = controller.app(call.param(0))?.value;
-        let (before, hidden) = current(controller, call, &app)?;
-        let mut linked = hidden.clone();
-        for name in requested {
-            let target = controller.app(name.as_str())?.value;
-            if !before.contains(&target.id) {
-                permissions::check(call.by(), Role::AppAdmin, &target, name.as_str())?;
-                if app
-                    .preview
-                    .as_ref()
-                    .is_some_and(|preview| preview.parent == target.id || target.datastore().is_some())
-                {
-                    let error =
-                        ApiError::new(Code::Forbidden, "a preview cannot be linked to its parent or to a datastore");
-                    return Err(error.hint("link it to a staging app instead"));
-                }
-            }
-            linked.insert(target.id);
-        }
-        let old = current(controller, call, &app)?.0;
-        let mut change =
-            put(&app, &linked).compared(&names(controller, &old, &hidden), &names(controller, &linked, &hidden));
-        for target in linked.difference(&old) {
-            change = change.authored("link", target.to_string(), Some(&app.id));
-        }
-        Ok((change, (linked, hidden)))
-    })?;
-    Ok(names(controller, &linked, &hidden))
-}
-
-/// The change that gives an app these links.
-pub(crate) fn put(app: &App, linked: &BTreeSet<AppId>) -> Change {
-    let id = [app.id.as_str()];
-    let change = Change::new().with(|txn| match linked.is_empty() {
-        true => txn.delete(&LINKS.key(&id)),
-        false => LINKS.put_in(txn, &id, linked),
-    });
-    let told = json(&serde_json::json!({ "app": app.id, "links": linked }));
-    change.tell(Some(&app.id), "app_links", app.id.as_str(), told)
+    links::set(controller, &Caller::of(call), call.param(0), requested, || etag::check(call, || list(controller, call)))
 }

@@ -7,8 +7,9 @@ use rpc_server::serve::Call;
 use types::app::App;
 use types::{ApiError, Fault};
 
-use crate::endpoints::routes::quota;
+use crate::changes::routes::quota;
 use crate::records::apps::{self, names};
+use crate::records::change::Caller;
 use crate::records::change::{Change, json, now_text};
 use crate::records::routes;
 use crate::records::state::Controller;
@@ -83,7 +84,7 @@ fn move_routes(
         change = change.with(|txn| CERTIFICATES.put_in(txn, &[&to], &record));
     }
     if keep {
-        quota::check_totals(call, &Vec::from_iter(&routes::of_app(&controller.store, app)?), &added)?;
+        quota::check_totals(&Caller::of(call), &Vec::from_iter(&routes::of_app(&controller.store, app)?), &added)?;
         return Ok(change);
     }
     Ok(own.iter().fold(change, |change, route| routes::remove(change, app, route)))

@@ -18,7 +18,7 @@ use types::compose::{META_ENVIRONMENT, META_PROJECT, META_SERVICE};
 use types::route::{Route, RouteKind};
 use types::{ApiError, AppId, ProcessType};
 
-use crate::endpoints::routes::certificates;
+use crate::changes::routes::certificates;
 use crate::records::index::Lookup;
 use crate::records::permissions;
 use crate::records::state::Controller;

@@ -27,7 +27,6 @@ use types::provider::Resource;
 use types::{ApiError, AppId, Code, Digest};
 
 use crate::endpoints::images::registries;
-use crate::endpoints::jobs::tasks;
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::cluster::retention;
 use crate::records::state::Controller;
@@ -375,7 +374,7 @@ impl Walk<'_> {
             self.add(&BackupObject::Task {
                 app: app.id.clone(),
                 name: task.name.clone(),
-                task: tasks::as_asked(task),
+                task: crate::changes::tasks::as_asked(task),
             })?;
         }
         for standby in api::standbys::STANDBYS.list(self.store, &id)?.0.into_iter().map(|row| row.value) {

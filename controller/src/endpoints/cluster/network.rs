@@ -10,11 +10,11 @@ use api::probes::{self, HostProbes};
 use controller_core::validate;
 use rpc_server::serve::Call;
 use store_client::StoreClient;
-use types::app::App;
 use types::encryption::{Encryption, EncryptionStatus};
 use types::network::{AppNetwork, NetworkPolicy};
 use types::{ApiError, Fault};
 
+use crate::changes::cluster::network::{put_of_app, put_policy};
 use crate::endpoints::etag;
 use crate::records::change::{Change, json};
 use crate::records::state::Controller;
@@ -32,14 +32,6 @@ pub(crate) fn set_policy(controller: &Controller, call: &Call, new: &NetworkPoli
         Ok((put_policy(&policy).compared(&self::policy(&controller.store)?, &policy), ()))
     })?;
     Ok(policy)
-}
-
-pub(crate) fn put_policy(policy: &NetworkPolicy) -> Change {
-    let change = Change::new().with(|txn| match *policy == NetworkPolicy::default() {
-        true => txn.delete(&NETWORK.key(&[LATEST])),
-        false => NETWORK.put_in(txn, &[LATEST], policy),
-    });
-    change.tell(None, "network", "network", json(policy))
 }
 
 /// `GET /network/apps`
@@ -75,15 +67,6 @@ pub(crate) fn set_of_app(controller: &Controller, call: &Call, new: &AppNetwork)
         Ok((put_of_app(&app, &network).compared(&of_app(controller, call)?, &network), ()))
     })?;
     Ok(network)
-}
-
-pub(crate) fn put_of_app(app: &App, network: &AppNetwork) -> Change {
-    let id = [app.id.as_str()];
-    let change = Change::new().with(|txn| match *network == AppNetwork::default() {
-        true => txn.delete(&APP_NETWORKS.key(&id)),
-        false => APP_NETWORKS.put_in(txn, &id, network),
-    });
-    change.tell(Some(&app.id), "app_network", app.id.as_str(), json(network))
 }
 
 /// `POST /network/probe`

@@ -2,8 +2,6 @@
 //!
 //! A restore that has failed is resumed by sending everything again.
 
-pub(crate) mod objects;
-
 use api::controller::{BackupHead, BackupObject, ClusterRestore, RestoreRun, Restored};
 use api::objects::{APPS, LATEST, RESTORE_RUNS, RESTORES};
 use controller_core::validate;
@@ -13,6 +11,7 @@ use types::{ApiError, Code, Fault};
 
 use crate::endpoints::follow;
 use crate::operations::restore as operation;
+use crate::records::change::Caller;
 use crate::records::change::{Change, now_text};
 use crate::records::cluster::restore;
 use crate::records::ids::new_id;
@@ -67,7 +66,7 @@ pub(crate) fn end(controller: &Controller, call: &Call) -> Result<ClusterRestore
         put_run(
             controller,
             row.as_ref(),
-            &RestoreRun { author: inputs::author(call), staged, deadline_ms: None, ..run },
+            &RestoreRun { author: inputs::author(&Caller::of(call)), staged, deadline_ms: None, ..run },
         )?;
     }
     let replaced = || ApiError::new(Code::Conflict, "the restore of another backup has begun");
@@ -134,7 +133,7 @@ pub(crate) fn object(controller: &Controller, call: &Call, object: &BackupObject
     }
     match call.number("stage")?.filter(|_| !call.flag("partial")) {
         Some(number) => stage(controller, call, number, object).map(|()| Restored::default()),
-        None => objects::restore(controller, call, object),
+        None => crate::changes::restore::object(controller, &Caller::of(call), object),
     }
 }
 
@@ -144,7 +143,7 @@ fn open_run(controller: &Controller, call: &Call) -> Result<(Option<Row<RestoreR
     let open = row.as_ref().map(|row| &row.value).filter(|run| run.backup == call.param(0) && run.ended_ms.is_none());
     let run = open.cloned().unwrap_or_else(|| RestoreRun {
         backup: call.param(0).to_owned(),
-        author: inputs::author(call),
+        author: inputs::author(&Caller::of(call)),
         input: inputs::new_id(),
         staged: 0,
         restored: 0,

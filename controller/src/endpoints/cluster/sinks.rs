@@ -10,6 +10,7 @@ use types::access::{Principal, Role};
 use types::sink::{Sink, SinkConfig};
 use types::{ApiError, AppId, Code, SinkId};
 
+use crate::changes::cluster::sinks::{KIND, check};
 use crate::endpoints::events::feeds::{self, Feed, Rows};
 use crate::limits::SINKS_PER_APP_MAX;
 use crate::records::change::{Change, now_text};
@@ -18,12 +19,6 @@ use crate::records::ids::{id_taken, new_id};
 use crate::records::index::Lookup;
 use crate::records::state::Controller;
 use crate::records::{permissions, secrets};
-
-/// The only kind. Flynn's hosts also feed its log aggregator, which there is none of here.
-const KIND: &str = "syslog";
-
-/// Characters before each message.
-const TEMPLATE_CHARS_MAX: usize = 500;
 
 fn is_cluster_admin(by: &Principal) -> bool {
     by.grant.role == Role::ClusterAdmin
@@ -93,28 +88,6 @@ fn find(controller: &Controller, by: &Principal, id: &str) -> Result<Sink, ApiEr
 
 pub(crate) fn one(controller: &Controller, call: &Call) -> Result<KnownSink, ApiError> {
     known(controller, call.by(), find(controller, call.by(), call.param(0))?)
-}
-
-/// Validate a sink of a backup.
-pub(crate) fn check_stored(sink: &Sink) -> Result<(), ApiError> {
-    check(&sink.kind, &SinkConfig { url: SinkDestination::decode(&sink.config.url).url, ..sink.config.clone() })
-}
-
-fn check(kind: &str, config: &SinkConfig) -> Result<(), ApiError> {
-    if !["", KIND].contains(&kind) {
-        return Err(ApiError::invalid("kind", "must be syslog, the only supported kind"));
-    }
-    config.target().map_err(|rule| ApiError::invalid("config.url", rule))?;
-    let template = &config.template;
-    if template.chars().count() > TEMPLATE_CHARS_MAX || template.chars().any(char::is_control) {
-        let why = format!("must be at most {TEMPLATE_CHARS_MAX} characters of one line");
-        return Err(ApiError::invalid("config.template", &why));
-    }
-    if template.contains("{{") {
-        let why = "is a literal prefix for every message: placeholders are not supported";
-        return Err(ApiError::invalid("config.template", why).hint("--structured adds the job and process type"));
-    }
-    Ok(())
 }
 
 /// The app whose logs the caller wants forwarded; `None` for all apps.

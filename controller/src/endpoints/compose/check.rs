@@ -10,14 +10,14 @@ use types::compose::{ComposeProject, ComposeService, ProjectPreviews};
 use types::preview::PreviewSettings;
 use types::{ApiError, Code, Fault};
 
+use crate::changes::formations::autoscale;
 use crate::changes::{self, datastores, images};
-use crate::endpoints::formations::autoscale;
-use crate::endpoints::jobs::tasks;
-use crate::endpoints::{apps, routes};
+use crate::changes::{apps, routes, tasks};
 use crate::limits::TCP_ROUTES_MAX;
 use crate::operations::compose::execute::{self, of_service};
 use crate::operations::compose::{accounts, items, observe};
 use crate::records::apps::{blank, names, services};
+use crate::records::change::Caller;
 use crate::records::cluster::hosts;
 use crate::records::jobs::template::service_name;
 use crate::records::routes::ports;
@@ -54,14 +54,14 @@ fn plan_for(
     let name = call.param(0);
     role(call, cluster, Role::AppDeploy)?;
     for artifact in project.services.values().flat_map(|service| &service.artifact) {
-        images::check_use(controller, call, std::slice::from_ref(artifact))?;
+        images::check_use(controller, call.by(), std::slice::from_ref(artifact))?;
         if !cluster.images.contains_key(artifact) {
             return Err(ApiError::not_found("image", artifact.as_str()));
         }
     }
     images::check_use(
         controller,
-        call,
+        call.by(),
         &Vec::from_iter(cluster.codes.values().filter_map(|one| one.artifacts.first().cloned())),
     )?;
     check_previews(project)?;
@@ -181,8 +181,14 @@ fn check_item(controller: &Controller, call: &Call, cluster: &Cluster, app: &App
                 service_name(app, "web").expect("a name and a word are a service's name"),
                 "",
             );
-            routes::establish(controller, call, app, route, &items::new_route(controller, app, settings, None)?)
-                .map(drop)
+            routes::establish(
+                controller,
+                &Caller::of(call),
+                app,
+                route,
+                &items::new_route(controller, app, settings, None)?,
+            )
+            .map(drop)
         }
         Item::Standby(..) if HOSTS.list(store, &[])?.0.len() < 2 => Err(Fault::NoCapacity
             .error("a standby needs a second host")
@@ -224,7 +230,7 @@ fn check_service(
     for (_, step) in &plan.steps {
         match step {
             Step::Create(_) if cluster.preview().is_some() => {}
-            Step::Adopt(_) => execute::check_adoption(call, &app)?,
+            Step::Adopt(_) => execute::check_adoption(&Caller::of(call), &app)?,
             Step::Require(names) if cluster.home().is_some() => {
                 return Err(execute::missing_variables(&app.name, names));
             }
@@ -275,7 +281,7 @@ fn check_service(
 }
 
 fn check_new_app(controller: &Controller, call: &Call, app: &App, meta: &Map) -> Result<(), ApiError> {
-    apps::check_new(call, &execute::new_app(&app.name, meta))?;
+    apps::new::check_new(&Caller::of(call), &execute::new_app(&app.name, meta))?;
     let hint =
         "choose another project name with --project-name, rename that app, or add it to the project with --adopt";
     names::check_free(controller, &app.name, None).map_err(|error| error.hint(hint))?;

@@ -194,7 +194,9 @@ fn borrow_images(
             .and_then(|name| image::names::find(&name, &running))
             .map(|one| &one.id);
         match &spec.artifact {
-            Some(given) if Some(given) != same => images::check_use(controller, call, std::slice::from_ref(given))?,
+            Some(given) if Some(given) != same => {
+                images::check_use(controller, call.by(), std::slice::from_ref(given))?
+            }
             _ => spec.artifact = same.cloned(),
         }
         spec.artifact.iter().try_for_each(|id| lend(controller, group, id))?;

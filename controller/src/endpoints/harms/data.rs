@@ -14,47 +14,22 @@ use types::compose::META_PROJECT;
 use types::harm::HarmKind::{self, Controls, Destroys};
 use types::provider::Resource;
 use types::resource_operation::ResourceAction;
-use types::retention::{ClusterRetention, EffectiveRetention};
+use types::retention::ClusterRetention;
 use types::trash::TrashRecord;
 
 use super::{Findings, Request};
+use crate::changes::cluster::log_retention;
 use crate::changes::resources as resource_changes;
-use crate::endpoints::cluster::{log_retention, restore};
+use crate::changes::resources::attachment;
+use crate::endpoints::cluster::restore;
 use crate::endpoints::{self, apps};
+use crate::records::change::Caller;
 use crate::records::change::json;
 use crate::records::cluster::retention;
 use crate::records::harms::Finding;
+use crate::records::harms::data::{less_history, resource_name, shorter_history};
 use crate::records::resources::{self, datastores};
-use crate::records::state::Controller;
 use crate::records::{permissions, previews, protection};
-
-/// The limits that shrink, in words.
-fn less_history(before: &EffectiveRetention, after: &EffectiveRetention) -> Option<String> {
-    let limits = [
-        ("releases", before.releases, after.releases),
-        ("builds", before.builds, after.builds),
-        ("events", before.events, after.events),
-        ("days of events", before.event_days, after.event_days),
-    ];
-    let less = limits.into_iter().filter(|(_, old, new)| new < old);
-    let words = Vec::from_iter(less.map(|(unit, old, new)| format!("{new} {unit} in place of {old}"))).join(", ");
-    if words.is_empty() { None } else { Some(words) }
-}
-
-/// The finding for an app that keeps less of its history.
-pub(super) fn shorter_history(controller: &Controller, old: &App, new: &App) -> Result<Option<Finding>, ApiError> {
-    let cluster = retention::of_cluster(&controller.store)?;
-    let less = less_history(&types::retention::of_app(old, &cluster), &types::retention::of_app(new, &cluster));
-    Ok(less.map(|less| {
-        Finding::of_app(Destroys, old, format!("erase older history of {}: keep {less}", old.name)).strict_only()
-    }))
-}
-
-/// A resource as people know it.
-pub(super) fn resource_name(controller: &Controller, resource: &Resource) -> Result<String, ApiError> {
-    let provider = resources::find_provider(controller, resource.provider.as_str())?.name;
-    Ok(format!("the {provider} resource {:.8}", resource.id.as_str()))
-}
 
 /// The data of a preview is a copy, so no protection applies.
 pub(super) fn end_of_preview(app: &App) -> Finding {
@@ -216,7 +191,8 @@ impl Request<'_> {
 
     /// `call` has the provider, the resource and the app as its parameters.
     pub(super) fn detach(self, call: &Call) -> Findings {
-        let (resource, app) = endpoints::resources::attachment(self.controller, call)?;
+        let (resource, app) =
+            attachment::existing(self.controller, &Caller::of(call), endpoints::resources::in_path(call))?;
         Ok(vec![Finding::of_app(
             Destroys,
             &app,
@@ -225,7 +201,7 @@ impl Request<'_> {
     }
 
     pub(super) fn resource_operation(self, new: &NewResourceOperation) -> Findings {
-        endpoints::resources::operation::check_fields(new)?;
+        crate::changes::resources::operation::check_fields(new)?;
         let app = self.app()?;
         // A repeated request only gets the first one's response.
         if resources::operation::of_app(&self.controller.store, &app.id)?.iter().any(|known| known.id == new.id) {

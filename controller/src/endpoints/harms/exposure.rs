@@ -15,9 +15,10 @@ use types::{ApiError, AppName};
 
 use super::{Findings, Request};
 use crate::changes;
+use crate::changes::cluster::proxies;
 use crate::endpoints::apps::links;
-use crate::endpoints::cluster::proxies;
-use crate::endpoints::{previews, releases, routes};
+use crate::endpoints::{previews, routes};
+use crate::records::change::Caller;
 use crate::records::change::json;
 use crate::records::harms::Finding;
 use crate::records::routes::ports::{check_role, host_ports};
@@ -78,7 +79,7 @@ impl Request<'_> {
 
     pub(super) fn new_route(self, new: &NewRoute) -> Findings {
         let app = self.app()?;
-        let route = routes::draft_new(self.controller, self.call, new)?.1;
+        let route = changes::routes::draft_new(self.controller, &Caller::of(self.call), self.call.param(0), new)?.1;
         if app.datastore().is_none() {
             return self.written_route(&app, route);
         }
@@ -88,7 +89,7 @@ impl Request<'_> {
 
     pub(super) fn route_change(self, new: &NewRoute) -> Findings {
         routes::check_client(self.controller, self.call, new)?;
-        self.written_route(&self.app()?, routes::draft_update(self.controller, self.call, new)?.1)
+        self.written_route(&self.app()?, routes::draft_update(self.controller, self.call, new)?)
     }
 
     pub(super) fn route_removal(self) -> Findings {
@@ -148,7 +149,8 @@ impl Request<'_> {
             return Ok(Vec::new());
         }
         let environment = protection::environment(store, &target)?;
-        let opening = format!("{} gets {}", target.name, super::data::resource_name(self.controller, &resource)?);
+        let opening =
+            format!("{} gets {}", target.name, crate::records::harms::data::resource_name(self.controller, &resource)?);
         let mut found = Vec::new();
         for user in protection::find(store, &resource.apps)? {
             let is_sibling = environment.iter().any(|app| app.id == user.id);
@@ -183,7 +185,7 @@ impl Request<'_> {
 
     pub(super) fn preview_settings(self, change: &PreviewSettingsChange) -> Findings {
         let app = self.app()?;
-        let new = previews::draft(self.controller, self.call, &app, change, "")?;
+        let new = changes::previews::settings::draft(self.controller, &Caller::of(self.call), &app, change, "")?;
         let mut found = Finding::exposures(&self.controller.store, &app, of_previews(self.controller, &app, &new)?)?;
         if let (Some(source), Some(_)) = (&new.source, &change.source) {
             let forks = self.new_fork((app.name.as_str(), Some(&app)), source.as_str())?;
@@ -235,9 +237,17 @@ impl Request<'_> {
         let app = controller.app(&new.app_id)?.value;
         credentials::check(&controller.store, call.by(), Role::AppDeploy, &app, &new.app_id)?;
         let mut found = Vec::from_iter(super::of_platform(&app, "create a release"));
-        if audience::is_private(&controller.store, &app)? && new.deploy && !releases::is_repeated(controller, &new)? {
-            let release =
-                releases::draft(controller, call, &new, &"planned".parse().expect("a word is an id"))?.release;
+        if audience::is_private(&controller.store, &app)?
+            && new.deploy
+            && !changes::releases::new::is_repeated(controller, &new)?
+        {
+            let release = changes::releases::new::draft(
+                controller,
+                &Caller::of(call),
+                &new,
+                &"planned".parse().expect("a word is an id"),
+            )?
+            .release;
             found.extend(Finding::exposures(&controller.store, &app, new_host_ports(controller, &app, &release)?)?);
         }
         Ok(found)

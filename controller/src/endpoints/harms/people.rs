@@ -141,7 +141,7 @@ impl Request<'_> {
     }
 
     pub(super) fn provider(self, settings: &OidcSettings) -> Findings {
-        oidc::validate(settings)?;
+        crate::changes::cluster::oidc::validate(settings)?;
         let trust = if settings.trust_addresses { ", and trust every address that it reports" } else { "" };
         let action =
             format!("let people sign in through {} with the client {}{trust}", settings.issuer, settings.client_id);

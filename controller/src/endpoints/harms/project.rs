@@ -1,62 +1,24 @@
-//! Assesses the plan of a project, and holds its run to the harms that were accepted.
+//! Assesses the plan of a project.
 
 use controller_core::compose::{Address, Cluster, Item, Member, Plan, ServicePlan, Step};
 use controller_core::exposure::Guards;
 use controller_core::validate;
 use rpc_server::serve::Call;
+use types::ApiError;
 use types::app::App;
 use types::audience::{Admission, AudienceSettings};
 use types::compose::{ComposeAction, ComposeProject, RouteSettings};
-use types::harm::HarmKind::{Controls, Destroys};
 use types::route::{Route, RouteKind};
-use types::{ApiError, Code, ResourceId};
 
 use super::{Findings, data, exposure};
-use crate::endpoints::previews;
+use crate::changes::previews;
+use crate::operations::compose::harms::of_step;
 use crate::operations::compose::items;
+use crate::records::change::Caller;
 use crate::records::harms::Finding;
 use crate::records::jobs::template::service_name;
 use crate::records::state::Controller;
-use crate::records::{apps, audience, protection, routes, users};
-
-/// The data that one step destroys.
-fn of_step(controller: &Controller, member: &Member, step: &Step) -> Result<Option<Finding>, ApiError> {
-    let app = &member.app;
-    let resource = |id: &ResourceId| member.resources.iter().find(|resource| resource.id == *id);
-    let action = match step {
-        _ if app.preview.is_some() => return Ok(None),
-        Step::Remove => {
-            return Ok(Some(
-                Finding::of_app(Destroys, app, format!("delete app {}", app.name)).remarked("deleted the app"),
-            ));
-        }
-        Step::Adopt(_) => {
-            return Ok(Some(Finding::of_app(Controls, app, format!("add app {} to the project", app.name))));
-        }
-        Step::Deprovision(id) => {
-            let Some(resource) = resource(id) else { return Ok(None) };
-            let action = format!("remove {} of {}", data::resource_name(controller, resource)?, app.name);
-            return Ok(Some(Finding::of_apps(Destroys, protection::find(&controller.store, &resource.apps)?, action)));
-        }
-        Step::Detach(id) => {
-            let Some(resource) = resource(id) else { return Ok(None) };
-            format!("detach {} from {}", data::resource_name(controller, resource)?, app.name)
-        }
-        Step::Unset(Item::Standby(volume, _)) => format!("remove the standby of the volume {volume} of {}", app.name),
-        Step::Set(Item::Keep(keep)) => {
-            return data::shorter_history(controller, app, &App { keep: *keep, ..app.clone() });
-        }
-        Step::Unset(Item::Keep(_)) => {
-            return data::shorter_history(
-                controller,
-                app,
-                &App { keep: types::retention::Retention::default(), ..app.clone() },
-            );
-        }
-        _ => return Ok(None),
-    };
-    Ok(Some(Finding::of_app(Destroys, app, action)))
-}
+use crate::records::{apps, audience, routes};
 
 /// The private apps that a service links to, or whose data its previews fork.
 fn of_other_apps(controller: &Controller, call: &Call, cluster: &Cluster, service: &ServicePlan) -> Findings {
@@ -94,28 +56,6 @@ pub(crate) fn of_plan(controller: &Controller, call: &Call, cluster: &Cluster, p
         found.extend(Finding::exposures(&controller.store, &member.app, service.change.exposes.clone())?);
     }
     Ok(found)
-}
-
-/// The call for one step of a run. The plan is made again before each step, so it can have a harm that nobody has seen.
-pub(crate) fn admit_step(
-    controller: &Controller,
-    call: &Call,
-    member: Option<&Member>,
-    step: &Step,
-) -> Result<Call, ApiError> {
-    let found = member.map(|member| of_step(controller, member, step)).transpose()?.flatten();
-    let Some(finding) = found else { return Ok(call.with_harms(Vec::new())) };
-    let origin = &call.by().origin;
-    if let Some(user) = &origin.ownership.user_id {
-        users::get(&controller.store, user)?;
-    }
-    if !origin.harms.contains(&finding.harm) && !finding.protected(&controller.store, call.by())?.is_empty() {
-        let text = format!("the project has changed during the run, which would now {}", finding.harm.action);
-        return Err(
-            ApiError::new(Code::Conflict, text).hint("run the command again, so that a person can confirm that")
-        );
-    }
-    Ok(call.with_harms(vec![finding.harm]))
 }
 
 /// Add to a plan the ways in which its services become less private, and the routes that then lead around a guard.
@@ -255,7 +195,13 @@ fn apply(
                 }
             }
             Step::Set(Item::Previews(settings)) if !app.meta.is_empty() => {
-                let new = previews::draft(controller, call, app, &items::preview_change(app, settings), "")?;
+                let new = previews::settings::draft(
+                    controller,
+                    &Caller::of(call),
+                    app,
+                    &items::preview_change(app, settings),
+                    "",
+                )?;
                 openings.extend(exposure::of_previews(controller, app, &new)?);
             }
             Step::Deploy(target) => {

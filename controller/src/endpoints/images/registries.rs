@@ -7,11 +7,9 @@ use types::access::Role;
 use types::secret::HIDDEN;
 use types::{ApiError, AppId, Code};
 
-use crate::records::change::{Change, json};
+use crate::changes::images::registries::{put, validate};
 use crate::records::secrets;
 use crate::records::state::Controller;
-
-mod validate;
 
 /// The app in the request's path. The cluster's endpoints have none.
 fn app_of(controller: &Controller, call: &Call) -> Result<Option<AppId>, ApiError> {
@@ -26,18 +24,6 @@ fn name_of(call: &Call, app: Option<&AppId>) -> Result<String, ApiError> {
 fn read(controller: &Controller, app: Option<&AppId>) -> Result<RegistryRecord, ApiError> {
     let row = REGISTRIES.get(&controller.store, &[RegistryRecord::id_of(app)])?;
     Ok(row.map_or_else(|| RegistryRecord { app: app.cloned(), ..RegistryRecord::default() }, |row| row.value))
-}
-
-/// The change that stores a sealed record. Its event has no settings.
-fn put(record: &RegistryRecord, subject: &str) -> Change {
-    let id = [RegistryRecord::id_of(record.app.as_ref())];
-    let change = Change::new().with(|txn| {
-        match record.registries.is_empty() && record.mirror.is_none() && record.catalog.is_none() {
-            true => txn.delete(&REGISTRIES.key(&id)),
-            false => REGISTRIES.put_in(txn, &id, record),
-        }
-    });
-    change.tell(record.app.as_ref(), "registry", subject, json(&Vec::from_iter(record.registries.keys())))
 }
 
 fn edit(
@@ -177,17 +163,4 @@ pub(crate) fn access(controller: &Controller, call: &Call, repository: &str) -> 
 pub(crate) fn opened(controller: &Controller, mut record: RegistryRecord) -> Result<RegistryRecord, ApiError> {
     secrets::open_texts(controller, &record.owner(), record.passwords())?;
     Ok(record)
-}
-
-/// The change that restores a record of a backup. A password whose key was lost stays hidden, and fails its pulls.
-pub(crate) fn restored(controller: &Controller, record: &RegistryRecord) -> Result<Change, ApiError> {
-    let mut checked = RegistryRecord { app: record.app.clone(), ..RegistryRecord::default() };
-    for (name, settings) in &record.registries {
-        checked.registries.insert(validate::name("registry", name)?, validate::settings(settings)?);
-    }
-    checked.mirror = record.mirror.as_deref().filter(|_| record.app.is_none()).map(validate::mirror).transpose()?;
-    checked.catalog = record.catalog.as_deref().filter(|_| record.app.is_none()).map(validate::catalog).transpose()?;
-    secrets::seal_texts(controller, &checked.owner(), checked.passwords())?;
-    validate::size(&checked)?;
-    Ok(put(&checked, RegistryRecord::id_of(record.app.as_ref())))
 }

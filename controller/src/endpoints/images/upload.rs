@@ -19,9 +19,9 @@ use types::{ApiError, Code, Digest};
 
 use self::proof::Hashed;
 use self::quota::{Metered, Reservation};
-use super::artifacts;
 use crate::changes::images;
 use crate::endpoints::releases;
+use crate::records::change::Caller;
 use crate::records::flynn;
 use crate::records::state::Controller;
 
@@ -73,7 +73,7 @@ fn digest(text: &str) -> Result<Digest, ApiError> {
 pub(crate) fn layer(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let digest = digest(call.param(0))?;
     match BlobClient::service(&controller.run_dir).stat(&digest)? {
-        Some(blob) if proof::has(controller, &call.by().grant, &digest)? => exchange.json(200, &told(&blob)),
+        Some(blob) if images::proof::has(controller, &call.by().grant, &digest)? => exchange.json(200, &told(&blob)),
         _ => {
             releases::none_yet(exchange);
             Ok(())
@@ -88,7 +88,7 @@ pub(crate) fn store(controller: &Controller, call: &Call, exchange: &mut Exchang
     let blob = if by.grant.role == Role::ClusterAdmin {
         images::announce(controller, call, slice::from_ref(&digest))?;
         blobs.put(&digest, &mut exchange.body())?
-    } else if proof::has(controller, &by.grant, &digest)? && blobs.stat(&digest)?.is_some() {
+    } else if images::proof::has(controller, &by.grant, &digest)? && blobs.stat(&digest)?.is_some() {
         renew(controller, call, &digest)?
     } else {
         let reservation = Reservation::new((&controller.store, &blobs), (&by.name, &by.grant.apps), &digest)?;
@@ -142,7 +142,10 @@ pub(crate) fn announce(controller: &Controller, call: &Call, new: &NewLayers) ->
 pub(crate) fn artifact(controller: &Controller, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let body: serde_json::Value = exchange.json_body()?;
     let new = image(&body)?;
-    exchange.json(200, &flynn::artifact(&call.by().grant.apps, &artifacts::create(controller, call, &new)?))
+    exchange.json(
+        200,
+        &flynn::artifact(&call.by().grant.apps, &images::artifacts::create(controller, &Caller::of(call), &new)?),
+    )
 }
 
 fn image(body: &serde_json::Value) -> Result<NewArtifact, ApiError> {

@@ -98,7 +98,7 @@ fn attached(controller: &Controller, call: &Call, new: &NewJob, exchange: &mut E
 }
 
 fn give_up(controller: &Controller, job: &Job) {
-    if let Err(error) = jobs::order_stop(&controller.store, job, StopOrder::Drain) {
+    if let Err(error) = crate::changes::jobs::order_stop(&controller.store, job, StopOrder::Drain) {
         log::warn!(job:% = job.id, error:% = error; "one-off job not stopped");
     }
 }

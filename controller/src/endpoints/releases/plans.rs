@@ -7,9 +7,10 @@ use types::app::{App, Release};
 use types::{ApiError, DeploymentId, ReleaseId};
 
 use super::history::{Values, between};
+use crate::changes;
 use crate::changes::deployments::{self, DeployRequest};
 use crate::changes::formations;
-use crate::endpoints::releases;
+use crate::records::change::Caller;
 use crate::records::formations::Counts;
 use crate::records::state::Controller;
 use crate::records::{self, secrets};
@@ -26,7 +27,7 @@ pub(crate) fn plan(controller: &Controller, call: &Call, new: &NewPlan) -> Resul
     let release = match &new.release {
         Some(new) => {
             let id = ReleaseId::parse(&os::entropy::uuid()).expect("a UUID is an id");
-            let draft = releases::draft(controller, call, new, &id)?;
+            let draft = changes::releases::new::draft(controller, &Caller::of(call), new, &id)?;
             if draft.app.id != app.id {
                 return Err(ApiError::invalid("release.app_id", "differs from the app of the plan"));
             }
@@ -37,7 +38,13 @@ pub(crate) fn plan(controller: &Controller, call: &Call, new: &NewPlan) -> Resul
         }
         None => {
             let release = controller.release_of(&app, &new.deploy)?.value;
-            let copy = releases::renewed(controller, call, &app, &release, &HowToDeploy::default())?;
+            let copy = changes::releases::new::renewed(
+                controller,
+                &Caller::of(call),
+                &app,
+                &release,
+                &HowToDeploy::default(),
+            )?;
             copy.map_or(release, |copy| copy.release)
         }
     };

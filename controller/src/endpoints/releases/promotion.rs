@@ -43,7 +43,7 @@ impl Sides {
             );
         }
         for app in [&source, &target].into_iter().filter(|app| app.preview.is_none()) {
-            crate::endpoints::previews::check_ordinary(app, "take part in a promotion")?;
+            crate::changes::previews::settings::check_ordinary(app, "take part in a promotion")?;
         }
         let nothing = || Fault::NothingToRun.error(format!("app {} has no code to promote", source.name));
         if release.is_empty() && source.release.is_none() {

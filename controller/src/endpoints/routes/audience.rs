@@ -11,8 +11,8 @@ use types::app::App;
 use types::audience::{Admission, Audience, AudienceSettings};
 use types::route::{RouteKind, is_localhost};
 
-use super::certificates;
 use crate::changes;
+use crate::changes::routes::certificates;
 use crate::endpoints::etag;
 use crate::records::state::Controller;
 use crate::records::{audience, protection, resources, routes};

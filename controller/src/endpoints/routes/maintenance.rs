@@ -8,6 +8,7 @@ use types::route::Route;
 use types::{ApiError, Fault};
 
 use crate::limits::{MAINTENANCE_BYTES_MAX, MAINTENANCE_ROUTES_MAX};
+use crate::records::change::Caller;
 use crate::records::change::{Change, json, now_text};
 use crate::records::routes;
 use crate::records::state::Controller;
@@ -23,7 +24,7 @@ pub(crate) fn set(controller: &Controller, call: &Call, mode: MaintenanceMode) -
             }
             pending.retain(|route| route.policy.maintenance != mode.enabled);
             for route in &mut pending {
-                super::check_any_host(call, route)?;
+                crate::changes::routes::check_any_host(&Caller::of(call), route)?;
                 route.policy.maintenance = mode.enabled;
                 route.policy.check(route.kind)?;
                 route.updated_at = Some(now_text());

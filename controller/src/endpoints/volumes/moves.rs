@@ -7,11 +7,11 @@ use store_client::table::Row;
 use types::app::App;
 use types::{ApiError, Code, Fault, VolumeName};
 
-use super::storage::full;
 use crate::changes::volume_moves;
 use crate::records::jobs::template;
 use crate::records::resources::datastores;
 use crate::records::state::Controller;
+use crate::records::volumes::full;
 
 /// `POST /apps/:app/volumes/:volume/move`
 pub(crate) fn start(controller: &Controller, call: &Call, new: &NewVolumeMove) -> Result<VolumeMove, ApiError> {

@@ -26,13 +26,10 @@ use crate::records::change::wording::APP;
 use crate::records::cluster::hosts;
 use crate::records::jobs::view::View;
 use crate::records::state::Controller;
+use crate::records::volumes::full;
 
 /// How often it is looked whether somebody still waits for a copy.
 const LOOK: Duration = Duration::from_millis(250);
-
-pub(super) fn full(app: &App, name: &str) -> Result<VolumeName, ApiError> {
-    VolumeName::of_app(&app.id, name).map_err(|error| ApiError::invalid("the volume's name", error.rule))
-}
 
 fn snapshot_name(name: &str) -> Result<SnapshotName, ApiError> {
     SnapshotName::parse(name).map_err(|error| ApiError::invalid("the snapshot's name", error.rule))

@@ -66,5 +66,5 @@ pub(super) fn start(controller: &Controller, member: &Member) -> Result<(), ApiE
 /// Stop a copy that is running. Returns whether there was one: the service must not start beside it.
 pub(super) fn stop(controller: &Controller, member: &Member) -> Result<bool, ApiError> {
     let Some(job) = job(controller, member)?.filter(|job| job.state != "down") else { return Ok(false) };
-    crate::endpoints::jobs::order_stop(&controller.store, &job, StopOrder::Drain).and(Ok(true))
+    crate::changes::jobs::order_stop(&controller.store, &job, StopOrder::Drain).and(Ok(true))
 }

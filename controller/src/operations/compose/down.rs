@@ -4,31 +4,32 @@ use std::time::Duration;
 
 use api::controller::ComposeDown;
 use controller_core::compose;
-use rpc_server::serve::Call;
 use types::ApiError;
 
 use super::execute::{Executor, of_service};
 use super::observe;
 use super::progress::Progress;
+use crate::records::change::Caller;
 use crate::records::state::Controller;
 
 const POLL: Duration = Duration::from_millis(100);
 
 pub(super) fn step(
     controller: &Controller,
-    call: &Call,
+    caller: &Caller,
+    project: &str,
     down: &mut ComposeDown,
     progress: &mut Progress<'_>,
 ) -> Result<Duration, ApiError> {
     let Some(group) = down.groups.first() else { return Ok(progress.end()) };
     if progress.0.wait.is_none() {
-        let cluster = observe::cluster(controller, call.param(0), None)?;
+        let cluster = observe::cluster(controller, project, None)?;
         for plan in compose::down(&cluster, down.removes).services {
             let service = &plan.change.service;
             // Another app may have become that service since the request.
             for (_, step) in plan.steps.iter().filter(|_| group.get(service) == Some(&cluster.members[service].app.id))
             {
-                let taken = Executor { controller, call }.execute(&cluster, &plan.change, step);
+                let taken = Executor { controller, caller }.execute(&cluster, &plan.change, step);
                 taken.map_err(|error| of_service(service, error))?;
             }
         }

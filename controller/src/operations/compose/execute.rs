@@ -11,7 +11,6 @@ use controller_core::compose::{
     Address, BuildOrder, Cluster, Item, Member, NewDatabase, Settings, Step, Target, rollout,
 };
 use controller_core::validate;
-use rpc_server::serve::Call;
 use serde_json::json;
 use types::access::{Grant, Role};
 use types::app::{App, Artifact, ArtifactKind, Image, ImageOrigin, ImageScope, Map};
@@ -24,12 +23,14 @@ use types::route::{Policy, Route, RouteKind};
 use types::{ApiError, AppName, Code, Fault, ResourceId};
 
 use super::items::{self, Items};
-use super::{accounts, copy, homes, secrets};
-use crate::changes::{previews, trash};
-use crate::endpoints::apps::links;
-use crate::endpoints::images::artifacts;
-use crate::endpoints::{self, formations, releases, resources};
+use super::{accounts, copy, harms, homes, secrets};
+use crate::changes::formations::scale;
+use crate::changes::images::artifacts;
+use crate::changes::resources::attachment::{self, Attachment};
+use crate::changes::resources::operation;
+use crate::changes::{self, links, previews, releases, trash};
 use crate::limits::LINKS_MAX;
+use crate::records::change::Caller;
 use crate::records::change::{self, Change, now_text};
 use crate::records::jobs::template::service_name;
 use crate::records::lookup::find_app_by_id;
@@ -42,7 +43,7 @@ const GENERATED_DIGITS: u32 = 128;
 #[derive(Clone, Copy)]
 pub(super) struct Executor<'a> {
     pub(super) controller: &'a Controller,
-    pub(super) call: &'a Call,
+    pub(super) caller: &'a Caller,
 }
 
 pub(crate) fn of_service(service: &str, error: ApiError) -> ApiError {
@@ -88,14 +89,13 @@ pub(crate) fn provider(
 }
 
 /// An app that joins a project gets its secrets and its ports, so that needs the role which creates one.
-pub(crate) fn check_adoption(call: &Call, app: &App) -> Result<(), ApiError> {
-    if call.by().grant.includes(&Grant::new(Role::AppAdmin, [])) {
+pub(crate) fn check_adoption(caller: &Caller, app: &App) -> Result<(), ApiError> {
+    if caller.principal.grant.includes(&Grant::new(Role::AppAdmin, [])) {
         return Ok(());
     }
     let text = format!(
         "adding app {} to a project needs the role app-admin for all apps, which {} does not have",
-        app.name,
-        call.by().name
+        app.name, caller.principal.name
     );
     Err(Fault::RoleTooSmall.error(text))
 }
@@ -108,6 +108,12 @@ pub(crate) fn missing_variables(home: &AppName, names: &[String]) -> ApiError {
         .hint(format!("slipway env set {pairs} --app {home}"))
 }
 
+fn attachment_of<'a>(cluster: &'a Cluster, id: &'a ResourceId, app: &'a App) -> Attachment<'a> {
+    let resource = cluster.members.values().flat_map(|member| &member.resources).find(|resource| resource.id == *id);
+    let provider = resource.map_or("", |resource| resource.provider.as_str());
+    Attachment { provider, resource: id.as_str(), app: app.id.as_str() }
+}
+
 impl Executor<'_> {
     pub(super) fn execute(
         self,
@@ -115,64 +121,59 @@ impl Executor<'_> {
         change: &ComposeChange,
         step: &Step,
     ) -> Result<Option<Started>, ApiError> {
-        let call = &endpoints::harms::project::admit_step(
-            self.controller,
-            self.call,
-            cluster.members.get(&change.service),
-            step,
-        )?;
-        Executor { call, ..self }.take(cluster, change, step)
+        let caller = &harms::admit_step(self.controller, self.caller, cluster.members.get(&change.service), step)?;
+        Executor { caller, ..self }.take(cluster, change, step)
     }
 
     fn take(self, cluster: &Cluster, change: &ComposeChange, step: &Step) -> Result<Option<Started>, ApiError> {
-        let Executor { controller, call } = self;
+        let Executor { controller, caller } = self;
         if let Step::Create(meta) = step {
             return match cluster.home().filter(|home| home.app.preview.is_some()) {
                 Some(home) => {
-                    permissions::check(call.by(), Role::AppAdmin, &home.app, home.app.name.as_str())?;
-                    previews::service::create(controller, call.into(), &home.app, &change.service, meta.clone())
+                    permissions::check(&caller.principal, Role::AppAdmin, &home.app, home.app.name.as_str())?;
+                    previews::service::create(controller, caller.into(), &home.app, &change.service, meta.clone())
                 }
-                None => endpoints::apps::create(controller, call, &new_app(&change.app, meta)),
+                None => changes::apps::new::create(controller, caller, &new_app(&change.app, meta)),
             }
             .map(|_| None);
         }
         let member = &cluster.members[&change.service];
         let app = &member.app;
-        permissions::check(call.by(), step.role(), app, app.name.as_str())?;
+        permissions::check(&caller.principal, step.role(), app, app.name.as_str())?;
         match step {
             Step::Create(_) | Step::Image | Step::Fill(_) => {}
             Step::Adopt(meta) => {
-                check_adoption(call, app)?;
+                check_adoption(caller, app)?;
                 self.change_app(app, |app| {
                     app.meta.extend(meta.clone());
                     Ok(Change::new())
                 })?;
             }
-            Step::Store(change) => secrets::store(controller, call, app, change)?,
+            Step::Store(change) => secrets::store(controller, caller, app, change)?,
             Step::Require(names) => return Err(missing_variables(&app.name, names)),
-            Step::Set(item) => Items { controller, call, member }.set(item)?,
-            Step::Unset(item) => Items { controller, call, member }.unset(item)?,
+            Step::Set(item) => Items { controller, caller, member }.set(item)?,
+            Step::Unset(item) => Items { controller, caller, member }.unset(item)?,
             Step::Copy => return copy::start(controller, member).and(Ok(Some(Started::Copy))),
             Step::Configure(settings) => self.configure(cluster, app, settings)?,
             Step::Publish(address) => self.publish(app, *address)?,
             Step::Unpublish(address) => self.unpublish(app, *address)?,
             Step::Provision(database) => return self.provision(app, database).map(Some),
             Step::Deprovision(id) => {
-                let provider = self.call_for_resource(cluster, id, app).param(0).to_owned();
+                let provider = attachment_of(cluster, id, app).provider.to_owned();
                 return self.start_operation(app, ResourceAction::Remove, provider, id.as_str(), json!(null)).map(Some);
             }
-            Step::Attach(id) => drop(resources::attach(controller, &self.call_for_resource(cluster, id, app))?),
-            Step::Detach(id) => drop(resources::detach(controller, &self.call_for_resource(cluster, id, app))?),
+            Step::Attach(id) => drop(attachment::attach(controller, caller, attachment_of(cluster, id, app))?),
+            Step::Detach(id) => drop(attachment::detach(controller, caller, attachment_of(cluster, id, app))?),
             Step::Deploy(target) => return self.deploy(member, change, target).map(Some),
             Step::Scale(counts) => {
                 let new = NewScale { new_processes: counts.clone(), ..NewScale::default() };
-                formations::scale(controller, &call.with_params(&[app.id.as_str(), CURRENT]), &new)?;
+                scale::set(controller, caller, app.id.as_str(), CURRENT, &new)?;
             }
             Step::Remove if app.preview.is_some() => {
-                drop(previews::end(controller, call.into(), app, "it was removed")?)
+                drop(previews::end(controller, caller.into(), app, "it was removed")?)
             }
             Step::Remove => {
-                trash::delete::app(controller, call.into(), app)?;
+                trash::delete::app(controller, caller.into(), app)?;
             }
         }
         Ok(None)
@@ -180,7 +181,7 @@ impl Executor<'_> {
 
     /// Commit a change together with the app that `build` has edited.
     fn change_app(self, app: &App, build: impl Fn(&mut App) -> Result<Change, ApiError>) -> Result<(), ApiError> {
-        let committed = self.controller.writer.commit(self.call, || {
+        let committed = self.controller.writer.commit(self.caller, || {
             let mut app = self.controller.app(app.id.as_str())?.value;
             let change = build(&mut app)?;
             validate::meta("meta", &app.meta)?;
@@ -197,7 +198,7 @@ impl Executor<'_> {
         for other in
             cluster.members.values().map(|member| &member.app).filter(|other| settings.link.contains(&other.id))
         {
-            permissions::check(self.call.by(), Role::AppAdmin, other, other.name.as_str())?;
+            permissions::check(&self.caller.principal, Role::AppAdmin, other, other.name.as_str())?;
         }
         self.change_app(app, |app| {
             let before =
@@ -247,7 +248,7 @@ impl Executor<'_> {
                     service_name(app, "web").expect("an app's name and a word are a service's name"),
                     "",
                 );
-                endpoints::routes::establish(self.controller, self.call, app, route, &new)
+                changes::routes::establish(self.controller, self.caller, app, route, &new)
                     .map(|(change, route)| change.authored("route", route.id.to_string(), Some(&app.id)))
             };
             establish(published).or_else(|error| if error.retryable { Err(error) } else { establish(0) })
@@ -276,28 +277,18 @@ impl Executor<'_> {
         config: serde_json::Value,
     ) -> Result<Started, ApiError> {
         let new = NewResourceOperation { id: String::new(), action, provider, resource: resource.to_owned(), config };
-        let operation = resources::operation::start(self.controller, &self.call.with_params(&[app.id.as_str()]), &new)?;
+        let operation = operation::start(self.controller, self.caller, app.id.as_str(), &new, false)?;
         Ok(Started::Operation(operation.id))
     }
 
-    fn call_for_resource(self, cluster: &Cluster, id: &ResourceId, app: &App) -> Call {
-        let resource =
-            cluster.members.values().flat_map(|member| &member.resources).find(|resource| resource.id == *id);
-        self.call.with_params(&[
-            resource.map_or("", |resource| resource.provider.as_str()),
-            id.as_str(),
-            app.id.as_str(),
-        ])
-    }
-
     fn deploy(self, member: &Member, change: &ComposeChange, target: &Target) -> Result<Started, ApiError> {
-        let Executor { controller, call } = self;
+        let Executor { controller, caller } = self;
         let current =
             member.release.as_ref().map(|release| controller.artifacts(release)).transpose()?.unwrap_or_default();
         let mut target = target.clone();
         let user = target.unresolved_user().map(str::to_owned).zip(target.artifact.as_ref());
         if let Some(((name, image), container)) = user.zip(target.spec.container.as_mut()) {
-            let artifact = artifacts::one(controller, &call.with_params(&[image.as_str()]))?;
+            let artifact = artifacts::find(controller, caller, image.as_str())?;
             container.user = Some(accounts::resolve(controller, &artifact, &name)?);
         }
         let files = target.files.as_ref().map(|files| self.files(&member.app, files, current.get(1))).transpose()?;
@@ -326,7 +317,7 @@ impl Executor<'_> {
             ..NewRelease::default()
         };
         homes::settle(&controller.store, &member.app, &target)?;
-        let release = releases::create(controller, call, &new)?;
+        let (_, release) = releases::new::create(controller, caller, &new)?;
         Ok(Started::Deployment(release.id, release.version))
     }
 
@@ -345,6 +336,6 @@ impl Executor<'_> {
             image: Some(Image { scope: ImageScope::Apps, ..image }),
             app: app.id.to_string(),
         };
-        artifacts::create(self.controller, self.call, &new)
+        artifacts::create(self.controller, self.caller, &new)
     }
 }

@@ -6,21 +6,20 @@ use api::cell::HOST_TIMEOUTS;
 use api::controller::{CURRENT, NewHostTimeout, NewRoute, NewScale, NewTask, PreviewSettingsChange, StandbySettings};
 use controller_core::compose::{Address, Cluster, Item, Member};
 use controller_core::validate;
-use rpc_server::serve::Call;
 use stdx::IntoTree as _;
 use types::app::App;
 use types::compose::{ComposeProject, DatastoreSettings, ProjectPreviews, RouteSettings, TaskSettings};
 use types::route::{Policy, Route, RouteKind};
 use types::{ApiError, VolumeName};
 
+use crate::changes::apps::settings::change_app;
+use crate::changes::cluster::host_timeouts;
+use crate::changes::formations::autoscale;
+use crate::changes::routes::{RouteRef, certificates};
 use crate::changes::{self, previews, standbys};
-use crate::endpoints::apps::{change_app, links};
-use crate::endpoints::cluster::host_timeouts;
-use crate::endpoints::formations::autoscale;
-use crate::endpoints::jobs::tasks;
-use crate::endpoints::routes::certificates;
-use crate::endpoints::{self, volumes};
+use crate::changes::{links, tasks};
 use crate::records::apps::blank;
+use crate::records::change::Caller;
 use crate::records::jobs::template::service_name;
 use crate::records::lookup::find_app_by_id;
 use crate::records::routes::{self, acme};
@@ -255,17 +254,17 @@ pub(crate) fn new_task(task: &TaskSettings) -> NewTask {
     NewTask { args: command, process_type, resources, volumes, schedule, overlap, parts, parallel, retries, now: false }
 }
 
-/// Changes the items of one app, through the handlers of their endpoints.
+/// Changes the items of one app.
 #[derive(Clone, Copy)]
 pub(super) struct Items<'a> {
     pub(super) controller: &'a Controller,
-    pub(super) call: &'a Call,
+    pub(super) caller: &'a Caller,
     pub(super) member: &'a Member,
 }
 
 impl Items<'_> {
-    fn call(self, more: &[&str]) -> Call {
-        self.call.with_params(&[&[self.member.app.id.as_str()], more].concat())
+    fn app_id(&self) -> &str {
+        self.member.app.id.as_str()
     }
 
     fn edit(self, edit: impl Fn(&mut App)) -> Result<(), ApiError> {
@@ -273,18 +272,18 @@ impl Items<'_> {
             edit(app);
             Ok(validate::rollout(&app.rollout, app.strategy)?)
         };
-        change_app(self.controller, &self.call(&[]), checked).map(drop)
+        change_app(self.controller, self.caller, self.app_id(), checked).map(drop)
     }
 
     fn link(self, edit: impl Fn(&mut Vec<types::AppName>)) -> Result<(), ApiError> {
-        let mut names = links::list(self.controller, &self.call(&[]))?;
+        let mut names = links::list(self.controller, self.caller, self.app_id())?;
         edit(&mut names);
-        links::set(self.controller, &self.call(&[]), &names).map(drop)
+        links::set(self.controller, self.caller, self.app_id(), &names, || Ok(())).map(drop)
     }
 
     fn host_timeout(self, kind: Option<&types::ProcessType>, timeout_s: Option<u32>) -> Result<(), ApiError> {
         let new = NewHostTimeout { timeout_s, process_type: kind.cloned() };
-        host_timeouts::set(self.controller, self.call, Some(&self.member.app), &new).map(drop)
+        host_timeouts::set(self.controller, self.caller, Some(&self.member.app), &new).map(drop)
     }
 
     pub(super) fn set(self, item: &Item) -> Result<(), ApiError> {
@@ -299,16 +298,20 @@ impl Items<'_> {
                 let known = find_route(controller, app, settings)?;
                 let new = new_route(controller, app, settings, known.as_ref())?;
                 match known {
-                    Some(Route { kind, id, .. }) => {
-                        endpoints::routes::update(controller, &self.call(&[kind.as_str(), id.as_str()]), &new)
+                    Some(route) => {
+                        changes::routes::update(controller, self.caller, RouteRef::of(app, &route), &new, || Ok(()))
                     }
-                    None => endpoints::routes::create(controller, &self.call(&[]), &new),
+                    None => changes::routes::create(controller, self.caller, self.app_id(), &new),
                 }
                 .map(drop)
             }
-            Item::Task(name, task) => tasks::set(controller, &self.call(&[name.as_str()]), &new_task(task)).map(drop),
-            Item::Autoscale(kind, rule) => autoscale::set(controller, &self.call(&[kind.as_str()]), rule).map(drop),
-            Item::Idle(kind, idle_s) => change_app(controller, &self.call(&[]), |app| {
+            Item::Task(name, task) => {
+                tasks::set(controller, self.caller, self.app_id(), name.as_str(), &new_task(task)).map(drop)
+            }
+            Item::Autoscale(kind, rule) => {
+                autoscale::set(controller, self.caller, self.app_id(), kind.as_str(), rule, None).map(drop)
+            }
+            Item::Idle(kind, idle_s) => change_app(controller, self.caller, self.app_id(), |app| {
                 let release = controller.release_of(app, CURRENT)?.value;
                 let count = release
                     .processes
@@ -328,11 +331,14 @@ impl Items<'_> {
             Item::HostTimeout(kind, seconds) => self.host_timeout(kind.as_ref(), Some(*seconds)),
             Item::Standby(volume, loss_s) => {
                 let settings = StandbySettings { host: None, max_loss_s: Some(*loss_s) };
-                volumes::standbys::set(controller, &self.call(&[volume]), &settings).map(drop)
+                standbys::settings::set(controller, self.caller, self.app_id(), volume, &settings).map(drop)
             }
-            Item::Audience(part) => changes::audience::set(controller, self.call.into(), &app.id, || Ok(part.clone())),
+            Item::Audience(part) => {
+                changes::audience::set(controller, self.caller.into(), &app.id, || Ok(part.clone()))
+            }
             Item::Previews(previews) => {
-                endpoints::previews::set(controller, &self.call(&[]), &preview_change(app, previews)).map(drop)
+                previews::settings::set(controller, self.caller, self.app_id(), &preview_change(app, previews))
+                    .map(drop)
             }
         }
     }
@@ -345,14 +351,18 @@ impl Items<'_> {
         match item {
             Item::Link(other) => self.link(|names| names.retain(|name| name != other)),
             Item::Route(settings) => find_route(controller, &self.member.app, settings)?.map_or(Ok(()), |route| {
-                endpoints::routes::delete(controller, &self.call(&[route.kind.as_str(), route.id.as_str()])).map(drop)
+                changes::routes::delete(controller, self.caller, RouteRef::of(&self.member.app, &route)).map(drop)
             }),
-            Item::Task(name, _) => tasks::delete(controller, &self.call(&[name.as_str()])).map(drop),
-            Item::Autoscale(kind, _) => autoscale::remove(controller, &self.call(&[kind.as_str()])).map(drop),
+            Item::Task(name, _) => tasks::delete(controller, self.caller, self.app_id(), name.as_str()).map(drop),
+            Item::Autoscale(kind, _) => {
+                autoscale::remove(controller, self.caller, self.app_id(), kind.as_str()).map(drop)
+            }
             Item::Idle(kind, _) => self.edit(|app| _ = app.wake.remove(kind)),
             Item::HostTimeout(kind, _) => self.host_timeout(kind.as_ref(), None),
-            Item::Standby(volume, _) => volumes::standbys::delete(controller, &self.call(&[volume])).map(drop),
-            Item::Previews(_) => endpoints::previews::turn_off(controller, &self.call(&[])).map(drop),
+            Item::Standby(volume, _) => {
+                standbys::settings::delete(controller, self.caller, self.app_id(), volume).map(drop)
+            }
+            Item::Previews(_) => previews::settings::turn_off(controller, self.caller, self.app_id()).map(drop),
             Item::Strategy(_) | Item::DeployTimeout(_) | Item::Rollout(_) | Item::Keep(_) | Item::Audience(_) => Ok(()),
         }
     }

@@ -3,12 +3,12 @@
 use appspec::next_release;
 use controller_core::compose::Secrets;
 use data_encoding::BASE64;
-use rpc_server::serve::Call;
 use types::app::App;
 use types::compose::SecretFormat;
 use types::{ApiError, ReleaseId};
 
-use crate::endpoints::releases::{self, Draft};
+use crate::changes::releases::new::{self, Draft};
+use crate::records::change::Caller;
 use crate::records::change::{json, now_text};
 use crate::records::state::Controller;
 use crate::records::{self, apps};
@@ -35,22 +35,22 @@ pub(super) fn generate(format: SecretFormat, length: u32) -> String {
 }
 
 /// Give the app its next release. It has no code, so that needs no deployment. A generated variable that exists keeps its value.
-pub(super) fn store(controller: &Controller, call: &Call, home: &App, secrets: &Secrets) -> Result<(), ApiError> {
+pub(super) fn store(controller: &Controller, caller: &Caller, home: &App, secrets: &Secrets) -> Result<(), ApiError> {
     let id = ReleaseId::parse(&os::entropy::uuid()).expect("a UUID is an id");
-    let stored = controller.writer.commit(call, || {
+    let stored = controller.writer.commit(caller, || {
         let app = controller.app(home.id.as_str())?.value;
         let current = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
         let current = current.map(|row| records::releases::without_secrets(&row.value));
         let commit = secrets.meta.as_ref().and_then(|meta| meta.get(next_release::META_COMMIT));
         let description =
             commit.map_or_else(|| "secrets of the project".to_owned(), |commit| format!("deploy {commit:.7}"));
-        let mut new = next_release::copy(&app, current.as_ref(), &description);
-        new.env.extend(secrets.values.clone());
+        let mut next = next_release::copy(&app, current.as_ref(), &description);
+        next.env.extend(secrets.values.clone());
         for (name, (format, length)) in &secrets.generated {
-            new.env.entry(name.clone()).or_insert_with(|| generate(*format, *length));
+            next.env.entry(name.clone()).or_insert_with(|| generate(*format, *length));
         }
-        new.meta = secrets.meta.clone().unwrap_or(new.meta);
-        let Draft { app, change, .. } = releases::draft(controller, call, &new, &id)?;
+        next.meta = secrets.meta.clone().unwrap_or(next.meta);
+        let Draft { app, change, .. } = new::draft(controller, caller, &next, &id)?;
         let app = App { release: Some(id.clone()), updated_at: Some(now_text()), ..app };
         Ok((change.with(|txn| apps::put(txn, &app)).tell(Some(&app.id), "app", app.id.as_str(), json(&app)), ()))
     });

@@ -1,19 +1,18 @@
 //! The state of a project's services, for users.
 
 use controller_core::compose::Cluster;
-use rpc_server::serve::Call;
 use types::ApiError;
 use types::compose::{ComposeAddress, ComposeStatus};
 use types::route::{Route, RouteKind};
 
 use super::observe::jobs_up;
-use crate::endpoints::routes;
+use crate::changes::routes;
 use crate::records::state::Controller;
 
 /// The port of a web process type that has none of its own.
 const WEB_PORT: u16 = 8080;
 
-pub(crate) fn of(controller: &Controller, call: &Call, cluster: &Cluster) -> Result<Vec<ComposeStatus>, ApiError> {
+pub(crate) fn of(controller: &Controller, cluster: &Cluster) -> Result<Vec<ComposeStatus>, ApiError> {
     let domain = controller.domain()?;
     let mut all = Vec::new();
     for (service, member) in cluster.services() {
@@ -49,10 +48,7 @@ pub(crate) fn of(controller: &Controller, call: &Call, cluster: &Cluster) -> Res
             version: member.release.as_ref().map_or(0, |release| release.version),
             up,
             desired,
-            addresses: routes::list(controller, &call.with_params(&[member.app.id.as_str()]))?
-                .iter()
-                .filter_map(address)
-                .collect(),
+            addresses: routes::list(controller, &member.app)?.iter().filter_map(address).collect(),
         });
     }
     Ok(all)

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use api::controller::{ComposeStarted as Started, ComposeUp};
 use controller_core::compose::{self, Cluster, DataCopy, Member, Next, Phase, Plan, ServicePlan, Step};
-use rpc_server::serve::Call;
 use stdx::Instant;
 use types::app::{App, Deployment, DeploymentStatus};
 use types::compose::{ComposeChange, ComposeImageOrder, ComposeProject, ComposeService, HOME};
@@ -15,7 +14,8 @@ use types::{ApiError, Code, Fault, ReleaseId};
 use super::execute::{Executor, build_release, of_service};
 use super::progress::Progress;
 use super::{copy, observe};
-use crate::endpoints::releases;
+use crate::changes::releases;
+use crate::records::change::Caller;
 use crate::records::resources::operation;
 use crate::records::state::Controller;
 use crate::records::{deployments, inputs};
@@ -44,7 +44,8 @@ pub(super) struct Memory {
 
 struct Run<'a, 'b> {
     controller: &'a Controller,
-    call: &'a Call,
+    caller: &'a Caller,
+    name: &'a str,
     project: &'a ComposeProject,
     up: &'a mut ComposeUp,
     progress: &'a mut Progress<'b>,
@@ -53,7 +54,8 @@ struct Run<'a, 'b> {
 /// Take the next step. Returns the delay before another.
 pub(super) fn step(
     controller: &Controller,
-    call: &Call,
+    caller: &Caller,
+    name: &str,
     up: &mut ComposeUp,
     memory: &mut Memory,
     progress: &mut Progress<'_>,
@@ -74,7 +76,7 @@ pub(super) fn step(
         .for_each(|(_, spec)| spec.settings.managed = None);
     // The commit is not deployed.
     project.revision.retain(|_, _| progress.0.failure.is_none());
-    Run { controller, call, project: &project, up, progress }.advance(&mut memory.busy)
+    Run { controller, caller, name, project: &project, up, progress }.advance(&mut memory.busy)
 }
 
 /// End the run with an error. A run that has replaced services with managed resources first brings those services back.
@@ -148,7 +150,7 @@ impl Run<'_, '_> {
         if self.is_removing_resources() {
             return Ok(compose::remove_resources(cluster, self.up.replaced.keys()));
         }
-        let mut plan = compose::plan(self.call.param(0), self.project, cluster)?;
+        let mut plan = compose::plan(self.name, self.project, cluster)?;
         if self.up.has_removed_resources {
             compose::restart(&mut plan, cluster, &self.up.replaced);
         }
@@ -156,7 +158,7 @@ impl Run<'_, '_> {
     }
 
     fn advance(&mut self, busy: &mut Vec<(String, App)>) -> Result<Duration, ApiError> {
-        let mut cluster = observe::cluster(self.controller, self.call.param(0), Some(self.project))?;
+        let mut cluster = observe::cluster(self.controller, self.name, Some(self.project))?;
         for member in cluster.members.values().filter(|_| self.is_removing_resources()) {
             if copy::stop(self.controller, member)? {
                 return Ok(POLL);
@@ -219,7 +221,8 @@ impl Run<'_, '_> {
         if self.up.steps > STEPS_MAX * (self.project.services.len() + cluster.members.len()) {
             return Err(changed_meanwhile(service));
         }
-        let outcome = Executor { controller: self.controller, call: self.call }.execute(cluster, &plan.change, step);
+        let outcome =
+            Executor { controller: self.controller, caller: self.caller }.execute(cluster, &plan.change, step);
         let started = match outcome {
             Ok(started) => started,
             // Another caller got there first, so the plan is made again.
@@ -278,9 +281,11 @@ impl Run<'_, '_> {
         let mut orders = BTreeMap::new();
         for ServicePlan { change: ComposeChange { service, .. }, order, .. } in services {
             let app = &cluster.members[service].app;
-            let settings =
-                order.as_ref().map(|order| releases::create(self.controller, self.call, &build_release(app, order)));
-            let release = settings.transpose().map_err(|error| of_service(service, error))?.map(|release| release.id);
+            let settings = order
+                .as_ref()
+                .map(|order| releases::new::create(self.controller, self.caller, &build_release(app, order)));
+            let release =
+                settings.transpose().map_err(|error| of_service(service, error))?.map(|(_, release)| release.id);
             let digest = order.as_ref().and_then(|order| order.meta.get(types::compose::META_BUILD)).cloned();
             orders.insert(service.clone(), ComposeImageOrder { app: app.name.clone(), release, digest });
         }

@@ -1,23 +1,22 @@
-//! Creates the objects of an imported app. Each goes through its own endpoint's handler, with the caller's permissions.
+//! Creates the objects of an imported app. Each is a change of its own, with the caller's permissions.
 
 use api::controller::{
     CURRENT, ImportPart, ImportRecord, ImportState, ImportWarning, Imported, NewDeployment, NewImport, NewRelease,
-    NewRoute, NewScale, ReleaseChoice,
+    NewRoute, NewScale,
 };
-use rpc_server::serve::Call;
 use stdx::Instant;
 use types::access::Role;
 use types::app::App;
 use types::rollout::WhenBusy;
 use types::{ApiError, Code, DeploymentId, ReleaseId};
 
+use crate::changes::formations::{autoscale, scale};
 use crate::changes::imports;
 use crate::changes::imports::core::{self, Prefixes};
-use crate::endpoints::apps::links;
-use crate::endpoints::formations::{self, autoscale};
-use crate::endpoints::jobs::tasks;
-use crate::endpoints::{deployments, releases, routes};
+use crate::changes::routes::{self, RouteRef};
+use crate::changes::{deployments, links, releases, tasks};
 use crate::limits::IMPORT_HEARTBEAT;
+use crate::records::change::Caller;
 use crate::records::change::{By, Change, json};
 use crate::records::state::Controller;
 use crate::records::{self, permissions};
@@ -25,8 +24,7 @@ use crate::records::{self, permissions};
 /// One run of an import, after its app was created.
 pub(super) struct Attempt<'a> {
     controller: &'a Controller,
-    /// The request, with the app's ID as its only parameter.
-    call: Call,
+    caller: &'a Caller,
     id: &'a str,
     app: &'a App,
     new: &'a NewImport,
@@ -36,10 +34,16 @@ pub(super) struct Attempt<'a> {
 }
 
 impl<'a> Attempt<'a> {
-    pub(super) fn new(controller: &'a Controller, call: &Call, id: &'a str, app: &'a App, new: &'a NewImport) -> Self {
+    pub(super) fn new(
+        controller: &'a Controller,
+        caller: &'a Caller,
+        id: &'a str,
+        app: &'a App,
+        new: &'a NewImport,
+    ) -> Self {
         Attempt {
             controller,
-            call: call.with_params(&[app.id.as_str()]),
+            caller,
             id,
             app,
             new,
@@ -68,7 +72,7 @@ impl<'a> Attempt<'a> {
         let state = ImportState::Complete { response: response.clone(), at_ms: os::clock::wall().unix_millis() };
         // Readers of events need only `app-read`, and warnings can name other apps.
         let event = json(&Imported { warnings: Vec::new(), ..response.clone() });
-        self.controller.writer.commit(&self.call, || {
+        self.controller.writer.commit(self.caller, || {
             Ok((self.enter(state.clone())?.tell(Some(&self.app.id), "app_import", self.id, event.clone()), ()))
         })?;
         Ok(response)
@@ -99,17 +103,13 @@ impl<'a> Attempt<'a> {
         self.heartbeat()
     }
 
-    fn call_for(&self, name: &str) -> Call {
-        self.call.with_params(&[self.app.id.as_str(), name])
-    }
-
     fn release(&mut self, requested: &NewRelease, artifacts: Vec<String>) -> Result<ReleaseId, ApiError> {
         let app_id = self.app.id.to_string();
         let mut new = NewRelease { id: String::new(), app_id, artifacts, deploy: false, ..requested.clone() };
         for service in new.processes.values_mut().filter_map(|spec| spec.service.as_mut()) {
             *service = self.prefixes.service(service)?;
         }
-        let release = releases::import(self.controller, &self.call, &new)?;
+        let release = releases::new::import(self.controller, self.caller, &new)?.1;
         self.heartbeat()?;
         Ok(release.id)
     }
@@ -118,20 +118,20 @@ impl<'a> Attempt<'a> {
         let mut visible = Vec::new();
         for name in &self.new.links {
             let target = self.controller.app(name.as_str());
-            let found =
-                target.and_then(|row| permissions::check(self.call.by(), Role::AppRead, &row.value, name.as_str()));
+            let found = target
+                .and_then(|row| permissions::check(&self.caller.principal, Role::AppRead, &row.value, name.as_str()));
             visible.extend(found.is_ok().then(|| name.clone()));
             self.optional(ImportPart::Link, name.as_str(), found)?;
         }
         if !visible.is_empty() {
-            links::set(self.controller, &self.call, &visible)?;
+            links::set(self.controller, self.caller, self.app.id.as_str(), &visible, || Ok(()))?;
         }
         Ok(())
     }
 
     fn routes(&mut self) -> Result<(), ApiError> {
         if core::is_private_service(self.new) {
-            self.controller.writer.commit(&self.call, || {
+            self.controller.writer.commit(self.caller, || {
                 let default = records::routes::of_app(&self.controller.store, self.app)?;
                 let remove = |change, route| records::routes::remove(change, self.app, route);
                 Ok((default.iter().fold(Change::new(), remove), ()))
@@ -139,14 +139,19 @@ impl<'a> Attempt<'a> {
         }
         let own = records::routes::of_app(&self.controller.store, self.app)?.into_iter().next();
         if let (Some(requested), Some(route)) = (&core::own_route(self.new), &own) {
-            let call = self.call.with_params(&[self.app.id.as_str(), route.kind.as_str(), route.id.as_str()]);
-            match self.renamed(requested).and_then(|new| routes::update(self.controller, &call, &new)) {
+            let at = RouteRef::of(self.app, route);
+            match self
+                .renamed(requested)
+                .and_then(|new| routes::update(self.controller, self.caller, at, &new, || Ok(())))
+            {
                 Err(error) if core::is_guarded(requested) => return Err(error),
                 updated => self.optional(ImportPart::Route, &route.to_string(), updated)?,
             }
         }
         for requested in &self.new.routes {
-            let created = self.renamed(requested).and_then(|new| routes::create(self.controller, &self.call, &new));
+            let created = self
+                .renamed(requested)
+                .and_then(|new| routes::create(self.controller, self.caller, self.app.id.as_str(), &new));
             let name = match requested.kind.as_str() {
                 "tcp" => format!("tcp:{}", requested.port),
                 _ => format!("{}{}", requested.domain, requested.path),
@@ -161,7 +166,7 @@ impl<'a> Attempt<'a> {
             if known.iter().any(|route| route.service.as_str() == new.service)
                 && known.iter().all(|route| route.path != new.path)
             {
-                routes::create(self.controller, &self.call, &new)?;
+                routes::create(self.controller, self.caller, self.app.id.as_str(), &new)?;
             }
         }
         Ok(())
@@ -179,11 +184,12 @@ impl<'a> Attempt<'a> {
 
     fn tasks_and_autoscaling(&mut self, release: &ReleaseId) -> Result<(), ApiError> {
         for (name, task) in &self.new.tasks {
-            let set = tasks::set_for(self.controller, &self.call_for(name), task, Some(release));
+            let set = tasks::set_for(self.controller, self.caller, self.app.id.as_str(), name, task, Some(release));
             self.optional(ImportPart::Task, name, set)?;
         }
         for (kind, rule) in &self.new.autoscale {
-            let set = autoscale::set_for(self.controller, &self.call_for(kind.as_str()), rule, Some(release));
+            let set =
+                autoscale::set(self.controller, self.caller, self.app.id.as_str(), kind.as_str(), rule, Some(release));
             self.optional(ImportPart::Autoscale, kind.as_str(), set)?;
         }
         Ok(())
@@ -193,15 +199,15 @@ impl<'a> Attempt<'a> {
     fn activate(&self, release: &ReleaseId, requested: &NewRelease) -> Result<Option<DeploymentId>, ApiError> {
         let id = release.to_string();
         if !requested.deploy {
-            return releases::choose(self.controller, &self.call, &ReleaseChoice { id }).map(|_| None);
+            return releases::choice::choose(self.controller, self.caller, self.app.id.as_str(), &id).map(|_| None);
         }
         let new = NewDeployment { id, deployment: String::new(), how: requested.how.clone() };
-        Ok(Some(deployments::create(self.controller, &self.call, &new)?.id))
+        Ok(Some(deployments::new::create(self.controller, self.caller, self.app.id.as_str(), &new)?.id))
     }
 
     fn scale(&self, requested: &NewScale) -> Result<(), ApiError> {
         let new = NewScale { when_busy: WhenBusy::Queue, ..requested.clone() };
-        match formations::scale(self.controller, &self.call_for(CURRENT), &new) {
+        match scale::set(self.controller, self.caller, self.app.id.as_str(), CURRENT, &new) {
             // The deployment has already failed, so there is no current release. The deployment reports the cause.
             Err(error) if error.code == Code::NotFound => Ok(()),
             outcome => outcome.map(drop),

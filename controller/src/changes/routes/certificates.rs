@@ -46,7 +46,7 @@ pub(crate) fn show(store: &StoreClient, route: Route) -> Result<Route, ApiError>
 }
 
 /// The same for the routes of many apps, with one question to the store.
-pub(super) fn show_all(store: &StoreClient, routes: Vec<Route>) -> Result<Vec<Route>, ApiError> {
+pub(crate) fn show_all(store: &StoreClient, routes: Vec<Route>) -> Result<Vec<Route>, ApiError> {
     let mut certified = BTreeSet::new();
     if routes.len() > FEW_ROUTES {
         let keys = store.scan(CERTIFICATES.prefix()).keys_only().map(|record| record.map(|record| record.key));

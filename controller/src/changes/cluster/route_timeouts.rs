@@ -2,24 +2,26 @@
 
 use api::controller::Restored;
 use api::router::{TIMEOUTS, TIMEOUTS_ROW, stored_timeouts};
-use rpc_server::serve::Call;
 use types::ApiError;
 use types::route::ClientTimeouts;
 
-use crate::endpoints::etag;
+use crate::records::change::Caller;
 use crate::records::change::{Change, json};
 use crate::records::state::Controller;
 
-/// `GET /route-timeouts`
 pub(crate) fn get(controller: &Controller) -> Result<ClientTimeouts, ApiError> {
     Ok(stored_timeouts(&controller.store)?.unwrap_or_default())
 }
 
-/// `PUT /route-timeouts`
-pub(crate) fn set(controller: &Controller, call: &Call, timeouts: ClientTimeouts) -> Result<ClientTimeouts, ApiError> {
+pub(crate) fn set(
+    controller: &Controller,
+    caller: &Caller,
+    timeouts: ClientTimeouts,
+    precondition: impl Fn() -> Result<(), ApiError>,
+) -> Result<ClientTimeouts, ApiError> {
     timeouts.check()?;
-    controller.writer.commit(call, || {
-        etag::check(call, || get(controller))?;
+    controller.writer.commit(caller, || {
+        precondition()?;
         let change = Change::new()
             .compared(&get(controller)?, &timeouts)
             .with(|txn| TIMEOUTS.put_in(txn, &[TIMEOUTS_ROW], &timeouts));
@@ -29,9 +31,13 @@ pub(crate) fn set(controller: &Controller, call: &Call, timeouts: ClientTimeouts
 }
 
 /// Take the setting of a backup, unless this cluster has its own.
-pub(crate) fn restore(controller: &Controller, call: &Call, timeouts: ClientTimeouts) -> Result<Restored, ApiError> {
+pub(crate) fn restore(
+    controller: &Controller,
+    caller: &Caller,
+    timeouts: ClientTimeouts,
+) -> Result<Restored, ApiError> {
     if stored_timeouts(&controller.store)?.is_none() {
-        set(controller, call, timeouts)?;
+        set(controller, caller, timeouts, || Ok(()))?;
     }
     Ok(Restored::default())
 }

@@ -16,7 +16,6 @@ use api::objects::{
     TokenRecord,
 };
 use controller_core::{retention, validate};
-use rpc_server::serve::Call;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use store_client::table::Table;
@@ -30,16 +29,17 @@ use types::secret::HIDDEN;
 use types::sink::Sink;
 use types::{ApiError, AppId, Code, Fault, TaskName};
 
+use crate::changes::cluster::{
+    alerts, entry, github, host_timeouts, log_retention, network, oidc, proxies, route_timeouts, sinks,
+};
 use crate::changes::credentials;
+use crate::changes::credentials::{ssh_keys, tokens};
+use crate::changes::images::{artifacts, registries};
 use crate::changes::{self, datastores, formations, images};
-use crate::endpoints;
-use crate::endpoints::access::{keys, oidc, tokens};
-use crate::endpoints::apps::{self, links};
-use crate::endpoints::cluster::{alerts, entry, host_timeouts, log_retention, network, route_timeouts, sinks};
-use crate::endpoints::images::{artifacts, registries};
-use crate::endpoints::jobs::tasks;
+use crate::changes::{links, tasks};
 use crate::limits::{LINKS_MAX, RESOURCES_MAX, TASKS_MAX};
 use crate::records::apps::{services, system};
+use crate::records::change::Caller;
 use crate::records::change::{Change, json};
 use crate::records::formations::Counts;
 use crate::records::jobs::template;
@@ -47,8 +47,8 @@ use crate::records::lookup::{self, find_app_by_id, no_such_app};
 use crate::records::state::Controller;
 use crate::records::{self, deployments, flynn, resources, routes, secrets};
 
-pub(crate) fn restore(controller: &Controller, call: &Call, object: &BackupObject) -> Result<Restored, ApiError> {
-    let target = Target { controller, call };
+pub(crate) fn object(controller: &Controller, caller: &Caller, object: &BackupObject) -> Result<Restored, ApiError> {
+    let target = Target { controller, caller };
     match object {
         BackupObject::Keep(kept) => target.keep(kept),
         BackupObject::App(app) => target.app(app),
@@ -60,7 +60,7 @@ pub(crate) fn restore(controller: &Controller, call: &Call, object: &BackupObjec
         BackupObject::AppNetwork { app, network } => target.app_network(app, network),
         BackupObject::HostTimeouts { app, timeouts } => {
             let app = app.as_ref().map(|app| target.owner(app)).transpose()?;
-            host_timeouts::restore(controller, call, app.as_ref(), timeouts)
+            host_timeouts::restore(controller, caller, app.as_ref(), timeouts)
         }
         BackupObject::Route(route) => target.route(route),
         BackupObject::Certificate { domain, certificate } => target.certificate(domain, certificate),
@@ -72,24 +72,24 @@ pub(crate) fn restore(controller: &Controller, call: &Call, object: &BackupObjec
         }
         BackupObject::Repository { app, repository } => target.repository(app, repository),
         BackupObject::Registries(record) => target.registries(record),
-        BackupObject::NameServers { domains } => entry::restore(controller, call, domains),
-        BackupObject::RouteTimeouts(timeouts) => route_timeouts::restore(controller, call, *timeouts),
-        BackupObject::TrustedProxies(proxies) => endpoints::cluster::proxies::restore(controller, call, proxies),
+        BackupObject::NameServers { domains } => entry::restore(controller, caller, domains),
+        BackupObject::RouteTimeouts(timeouts) => route_timeouts::restore(controller, caller, *timeouts),
+        BackupObject::TrustedProxies(proxies) => proxies::restore(controller, caller, proxies),
         BackupObject::SignInHost(host) => target.sign_in_host(host),
         BackupObject::Traces { holder, traces } => target.traces(holder, traces),
         BackupObject::Connection(record, state) => target.connection(record, state),
-        BackupObject::User(user) => restore_user(controller, call, user),
-        BackupObject::GithubApp(record) => crate::endpoints::github::restore(controller, call, record),
-        BackupObject::Oidc(record) => oidc::restore(controller, call, record),
-        BackupObject::LogRetention(retention) => log_retention::restore(controller, call, *retention),
+        BackupObject::User(user) => restore_user(controller, caller, user),
+        BackupObject::GithubApp(record) => github::restore(controller, caller, record),
+        BackupObject::Oidc(record) => oidc::restore(controller, caller, record),
+        BackupObject::LogRetention(retention) => log_retention::restore(controller, caller, *retention),
         BackupObject::Sink(sink) => target.sink(sink),
-        BackupObject::AlertDestination(record) => alerts::restore(controller, call, record),
+        BackupObject::AlertDestination(record) => alerts::restore(controller, caller, record),
         BackupObject::Key(key) => target.key(key),
         BackupObject::Token(record) => target.token(record),
         BackupObject::Formation(formation) => target.formation(formation),
         BackupObject::Task { app, name, task } => target.task(app, name, task),
         BackupObject::Standby { app, volume, max_loss_s } => {
-            endpoints::volumes::standbys::restore(controller, call, &target.owner(app)?, volume, *max_loss_s)
+            changes::standbys::settings::restore(controller, caller, &target.owner(app)?, volume, *max_loss_s)
         }
     }
 }
@@ -108,7 +108,7 @@ fn left_out(what: &str, why: &str) -> Step {
 /// The cluster that is restored into.
 struct Target<'a> {
     controller: &'a Controller,
-    call: &'a Call,
+    caller: &'a Caller,
 }
 
 impl Target<'_> {
@@ -120,7 +120,7 @@ impl Target<'_> {
         step: impl Fn() -> Step,
     ) -> Result<Restored, ApiError> {
         let build = || if table.get(&self.controller.store, id)?.is_some() { whole(Change::new()) } else { step() };
-        Ok(self.controller.writer.commit(self.call, build)?.0)
+        Ok(self.controller.writer.commit(self.caller, build)?.0)
     }
 
     /// The app that an object belongs to: never one of the platform.
@@ -131,7 +131,7 @@ impl Target<'_> {
 
     fn keep(&self, kept: &ClusterRetention) -> Result<Restored, ApiError> {
         if SETTINGS.get(&self.controller.store, &[KEEP_SETTING])?.is_none() {
-            endpoints::cluster::retention::set(self.controller, self.call, kept)?;
+            changes::cluster::retention::set(self.controller, self.caller, kept)?;
         }
         Ok(Restored::default())
     }
@@ -152,7 +152,7 @@ impl Target<'_> {
         validate::meta("meta", &app.meta)?;
         let mut free = app.meta.clone();
         free.remove(types::datastore::META_DATASTORE);
-        apps::check_meta(Some(&free), None)?;
+        changes::apps::settings::check_meta(Some(&free), None)?;
         validate::rollout(&app.rollout, app.strategy)?;
         validate::deploy_timeout(app.deploy_timeout)?;
         retention::check(&ClusterRetention { apps: app.keep, ..ClusterRetention::default() })?;
@@ -183,7 +183,7 @@ impl Target<'_> {
         if ARTIFACTS.get(&self.controller.store, &[artifact.id.as_str()])?.is_none() {
             let Artifact { id, kind, layers, size, image, meta, apps, created_at: _ } = artifact.clone();
             let new = NewArtifact { id: id.to_string(), kind, layers, size, meta, image, app: String::new() };
-            artifacts::create_for(self.controller, self.call, &new, apps)?;
+            artifacts::create_for(self.controller, self.caller, &new, apps)?;
         }
         Ok(Restored::default())
     }
@@ -237,7 +237,7 @@ impl Target<'_> {
             Some(row) if row.value == policy => whole(Change::new()),
             Some(_) => left_out("the network policy", "this cluster has its own"),
         };
-        Ok(self.controller.writer.commit(self.call, step)?.0)
+        Ok(self.controller.writer.commit(self.caller, step)?.0)
     }
 
     /// Hosts never open the cluster's own ports, so those need no check here.
@@ -264,7 +264,7 @@ impl Target<'_> {
     fn take_from_dashboard(&self, name: &str) -> Result<(), ApiError> {
         self.controller
             .writer
-            .commit(self.call, || Ok((records::dashboard::vacate(self.controller, name)?, ())))
+            .commit(self.caller, || Ok((records::dashboard::vacate(self.controller, name)?, ())))
             .map(drop)
     }
 
@@ -295,7 +295,7 @@ impl Target<'_> {
                     );
                 }
             }
-            match endpoints::routes::establish(self.controller, self.call, &app, route.clone(), &route.into()) {
+            match changes::routes::establish(self.controller, self.caller, &app, route.clone(), &route.into()) {
                 Err(error) if error.fault() == Fault::RouteTaken => left_out(&format!("route {route}"), &error.message),
                 established => whole(established?.0),
             }
@@ -394,7 +394,7 @@ impl Target<'_> {
 
     fn key(&self, key: &SshKey) -> Result<Restored, ApiError> {
         // sshd is given this line.
-        let parsed = keys::parse(&format!("{} {}", key.public, key.comment), key.grant.clone())?;
+        let parsed = ssh_keys::parse(&format!("{} {}", key.public, key.comment), key.grant.clone())?;
         let key = SshKey {
             id: parsed.id,
             fingerprint: parsed.fingerprint,
@@ -480,12 +480,12 @@ impl Target<'_> {
 }
 
 /// Take a user of a backup, unless this cluster has one of that name.
-fn restore_user(controller: &Controller, call: &Call, user: &api::users::UserRecord) -> Result<Restored, ApiError> {
+fn restore_user(controller: &Controller, caller: &Caller, user: &api::users::UserRecord) -> Result<Restored, ApiError> {
     let store = &controller.store;
     if api::users::check_name(&user.name).is_err() {
         return Err(ApiError::invalid("name", "cannot name a user"));
     }
-    let (warning, _) = controller.writer.commit(call, || {
+    let (warning, _) = controller.writer.commit(caller, || {
         Ok(match records::users::named(store, &user.name)? {
             Some(own) if own.id == user.id => (Change::new(), None),
             Some(_) => {

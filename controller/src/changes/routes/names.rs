@@ -1,13 +1,12 @@
 //! Ownership of host names.
 
-use rpc_server::serve::Call;
 use store_client::StoreClient;
 use types::access::Role;
 use types::app::App;
 use types::route::Route;
 use types::{ApiError, Fault};
 
-use super::duplicate;
+use crate::records::change::Caller;
 use crate::records::routes::within;
 use crate::records::routes::{of_domain, owner};
 use crate::records::state::Controller;
@@ -17,21 +16,24 @@ use crate::records::{apps, permissions};
 const REGISTRIES: [&str; 9] = ["ac", "co", "com", "edu", "gov", "ne", "net", "or", "org"];
 
 /// Apps that share a domain share its cookies and its certificate: only who administers both may bring them together.
-pub(super) fn check(controller: &Controller, call: &Call, app: &App, route: &Route) -> Result<(), ApiError> {
+pub(super) fn check(controller: &Controller, caller: &Caller, app: &App, route: &Route) -> Result<(), ApiError> {
     let Route { domain, path, .. } = route;
     let mut others = of_domain(&controller.store, domain)?;
     if let Some(taken) = others.iter().find(|other| other.path == *path) {
-        return Err(duplicate(controller, call, taken));
+        return Err(duplicate(controller, caller, taken));
     }
     // A path joins the domain's own route; that one joins the paths that an app left behind when it was deleted.
     if route.owns_domain() {
         let own = controller.domain()?;
         if apps::names::is_reserved(domain, &own) {
-            permissions::need_cluster_admin(call.by(), &format!("{domain}, which is reserved for the platform,"))?;
+            permissions::need_cluster_admin(
+                &caller.principal,
+                &format!("{domain}, which is reserved for the platform,"),
+            )?;
         }
         match domain.strip_prefix("*.") {
             Some(zone) if is_shared(zone, &own) => {
-                permissions::need_cluster_admin(call.by(), &format!("the wildcard {domain}"))?
+                permissions::need_cluster_admin(&caller.principal, &format!("the wildcard {domain}"))?
             }
             // It would keep the apps that are there from adding further names.
             Some(zone) => others.extend(within(&controller.store, zone)?.into_iter().map(|row| row.value)),
@@ -41,7 +43,10 @@ pub(super) fn check(controller: &Controller, call: &Call, app: &App, route: &Rou
         if let Some((_, name)) = domain.strip_suffix(&format!(".{own}")).and_then(|start| start.rsplit_once('.')) {
             let above = of_domain(&controller.store, &format!("{name}.{own}"))?;
             if above.is_empty() {
-                permissions::need_cluster_admin(call.by(), &format!("a name below {name}.{own}, which has no route,"))?;
+                permissions::need_cluster_admin(
+                    &caller.principal,
+                    &format!("a name below {name}.{own}, which has no route,"),
+                )?;
             }
             others.extend(above);
         }
@@ -53,7 +58,8 @@ pub(super) fn check(controller: &Controller, call: &Call, app: &App, route: &Rou
             return Err(error.hint(format!("slipway route add {domain} --app {}", app.name)));
         }
     }
-    let may = |other: &Route| owner(controller, other).is_some_and(|app| call.by().grant.allows(Role::AppAdmin, &app));
+    let may =
+        |other: &Route| owner(controller, other).is_some_and(|app| caller.principal.grant.allows(Role::AppAdmin, &app));
     let Some(other) = others.iter().find(|other| !may(other)) else { return Ok(()) };
     let error = Fault::RouteTaken.error(format!("{} is used by another app", other.domain));
     Err(error.hint("somebody who administers both apps can add this route"))
@@ -80,4 +86,11 @@ fn wildcard_above(store: &StoreClient, domain: &str, own: &str) -> Result<Vec<Ro
         name = above;
     }
     Ok(Vec::new())
+}
+
+pub(super) fn duplicate(controller: &Controller, caller: &Caller, route: &Route) -> ApiError {
+    let owner = crate::records::routes::owner(controller, route)
+        .filter(|app| caller.principal.grant.allows(Role::AppRead, app));
+    let owner = owner.map(|app| format!(" by app {}", app.name)).unwrap_or_default();
+    Fault::RouteTaken.error(format!("Duplicate route: {route} is used{owner}"))
 }

@@ -2,22 +2,21 @@
 
 use api::objects::{KEEP_SETTING, SETTINGS, Setting};
 use controller_core::retention;
-use rpc_server::serve::Call;
 use types::ApiError;
 use types::retention::{ClusterRetention, EffectiveRetention};
 
 use crate::records;
+use crate::records::change::Caller;
 use crate::records::change::{Change, json};
 use crate::records::state::Controller;
 
-/// `PUT /keep`
 pub(crate) fn set(
     controller: &Controller,
-    call: &Call,
+    caller: &Caller,
     change: &ClusterRetention,
 ) -> Result<EffectiveRetention, ApiError> {
     retention::check(change)?;
-    let (kept, _) = controller.writer.commit(call, || {
+    let (kept, _) = controller.writer.commit(caller, || {
         let now = change.over(&records::cluster::retention::told(&controller.store)?);
         let kept = retention::of_cluster(&now);
         let before = records::cluster::retention::of_cluster(&controller.store)?;

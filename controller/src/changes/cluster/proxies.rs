@@ -2,13 +2,12 @@
 
 use api::controller::{ProxiesStatus, Restored};
 use api::router::{PROXIES, TIMEOUTS_ROW};
-use rpc_server::serve::Call;
 use types::app::Map;
 use types::ranges::{Range, Ranges};
 use types::route::{TrustedProxies, is_forwarding_header};
 use types::{ApiError, Code};
 
-use crate::endpoints::etag;
+use crate::records::change::Caller;
 use crate::records::change::{Change, json};
 use crate::records::cluster::hosts;
 use crate::records::state::Controller;
@@ -16,7 +15,6 @@ use crate::records::state::Controller;
 /// Each header of a proxy's request is compared with all of them.
 const HEADERS_MAX: usize = 20;
 
-/// `GET /trusted-proxies`
 pub(crate) fn get(controller: &Controller) -> Result<ProxiesStatus, ApiError> {
     Ok(match PROXIES.get(&controller.store, &[TIMEOUTS_ROW])? {
         Some(row) => ProxiesStatus { settings: row.value, is_of_hosts: false },
@@ -57,15 +55,16 @@ pub(crate) fn check(controller: &Controller, new: &TrustedProxies) -> Result<(),
     hosts::need_visitors(controller, "a live setting of trusted proxies")
 }
 
-/// `PUT` and `DELETE /trusted-proxies`
+/// With `None`, the hosts' settings apply again.
 pub(crate) fn set(
     controller: &Controller,
-    call: &Call,
+    caller: &Caller,
     new: Option<&TrustedProxies>,
+    precondition: impl Fn() -> Result<(), ApiError>,
 ) -> Result<ProxiesStatus, ApiError> {
     new.map(|new| check(controller, new)).transpose()?;
-    controller.writer.commit(call, || {
-        etag::check(call, || get(controller))?;
+    controller.writer.commit(caller, || {
+        precondition()?;
         let after = new.map_or_else(|| of_hosts(controller), |new| Ok(new.clone()))?;
         let change = Change::new().compared(&get(controller)?.settings, &after).with(|txn| match new {
             Some(new) => PROXIES.put_in(txn, &[TIMEOUTS_ROW], new),
@@ -77,9 +76,13 @@ pub(crate) fn set(
 }
 
 /// Take the setting of a backup, unless this cluster has its own.
-pub(crate) fn restore(controller: &Controller, call: &Call, proxies: &TrustedProxies) -> Result<Restored, ApiError> {
+pub(crate) fn restore(
+    controller: &Controller,
+    caller: &Caller,
+    proxies: &TrustedProxies,
+) -> Result<Restored, ApiError> {
     if get(controller)? == (ProxiesStatus { is_of_hosts: true, ..ProxiesStatus::default() }) {
-        set(controller, call, Some(proxies))?;
+        set(controller, caller, Some(proxies), || Ok(()))?;
     }
     Ok(Restored::default())
 }

@@ -7,7 +7,7 @@ use crate::limits::{REGISTRIES_BYTES_MAX, REGISTRIES_MAX, REGISTRY_LOGIN_BYTES_M
 use crate::records::change::json;
 
 /// `HOST[:PORT][/PATH]`, as image names spell it. The URLs in Docker's configuration are accepted too.
-pub(super) fn name(field: &str, text: &str) -> Result<String, ApiError> {
+pub(crate) fn name(field: &str, text: &str) -> Result<String, ApiError> {
     let text = text.to_ascii_lowercase();
     let text = text.strip_prefix("https://").unwrap_or(&text).trim_end_matches('/');
     let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
@@ -27,13 +27,13 @@ pub(super) fn name(field: &str, text: &str) -> Result<String, ApiError> {
 }
 
 /// The URL of a mirror. The default scheme is `https`.
-pub(super) fn mirror(url: &str) -> Result<String, ApiError> {
+pub(crate) fn mirror(url: &str) -> Result<String, ApiError> {
     let (scheme, rest) = url.strip_prefix("http://").map_or(("https", url), |rest| ("http", rest));
     Ok(format!("{scheme}://{}", name("url", rest)?))
 }
 
 /// Every user can read the URL, so it must have no login.
-pub(super) fn catalog(url: &str) -> Result<String, ApiError> {
+pub(crate) fn catalog(url: &str) -> Result<String, ApiError> {
     let rest = url.strip_prefix("https://").or(url.strip_prefix("http://")).unwrap_or_default();
     let has_host = rest.split(['/', '#', '?']).next().is_some_and(|host| !host.is_empty() && !host.contains('@'));
     let is_valid = has_host && url.len() <= 2_000 && url.bytes().all(|byte| byte.is_ascii_graphic());
@@ -42,7 +42,7 @@ pub(super) fn catalog(url: &str) -> Result<String, ApiError> {
         .ok_or_else(|| ApiError::invalid("the catalog", "must be an http or https URL without a login"))
 }
 
-pub(super) fn settings(new: &RegistrySettings) -> Result<RegistrySettings, ApiError> {
+pub(crate) fn settings(new: &RegistrySettings) -> Result<RegistrySettings, ApiError> {
     if let Some(login) = &new.login {
         let fits = |text: &str| (1..=REGISTRY_LOGIN_BYTES_MAX).contains(&text.len()) && !text.contains('\0');
         if !fits(&login.username) || login.username.contains(|c: char| c == ':' || c.is_control()) {
@@ -63,7 +63,7 @@ pub(super) fn settings(new: &RegistrySettings) -> Result<RegistrySettings, ApiEr
     Ok(RegistrySettings { ca, ..new.clone() })
 }
 
-pub(super) fn size(record: &RegistryRecord) -> Result<(), ApiError> {
+pub(crate) fn size(record: &RegistryRecord) -> Result<(), ApiError> {
     if record.registries.len() <= REGISTRIES_MAX && json(record).len() <= REGISTRIES_BYTES_MAX {
         return Ok(());
     }

@@ -1,8 +1,7 @@
 use super::*;
-use crate::endpoints::access::keys;
 
 fn parse(line: &str) -> Result<SshKey, ApiError> {
-    keys::parse(line, Grant::default())
+    super::parse(line, Grant::default())
 }
 
 const ED25519: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIESipcTay8xfNMdGOIcDMpbcenWU4spQZbx/QLjOL2KG me@laptop";

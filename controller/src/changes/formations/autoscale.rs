@@ -1,34 +1,31 @@
-//! Endpoints that set and remove autoscaling rules.
+//! Sets and removes autoscaling rules.
 
 use controller_core::validate;
-use rpc_server::serve::Call;
 use types::app::{App, Autoscale, ScaleTarget};
 use types::{ApiError, Code, Fault, ReleaseId};
 
+use crate::changes::apps::settings::change_app;
 use crate::changes::formations;
-use crate::endpoints::apps;
+use crate::records::change::Caller;
 use crate::records::state::Controller;
 use crate::records::{self, jobs};
 
-/// `PUT autoscale`: have a count follow its load.
-pub(crate) fn set(controller: &Controller, call: &Call, rule: &Autoscale) -> Result<App, ApiError> {
-    set_for(controller, call, rule, None)
-}
-
 /// Set a rule. It is checked against the `first` release while the app has no current one.
-pub(crate) fn set_for(
+pub(crate) fn set(
     controller: &Controller,
-    call: &Call,
+    caller: &Caller,
+    app: &str,
+    kind: &str,
     rule: &Autoscale,
     first: Option<&ReleaseId>,
 ) -> Result<App, ApiError> {
     validate::autoscale(rule)?;
-    apps::change_app(controller, call, |app| {
+    change_app(controller, caller, app, |app| {
         let Some(release) = app.release.as_ref().or(first) else {
             return Err(Fault::NothingToRun.error(format!("{} has nothing to run yet", app.name)));
         };
         let release = controller.release(release.as_str())?.value;
-        let kind = check(controller, app, &release, call.param(1), rule)?;
+        let kind = check(controller, app, &release, kind, rule)?;
         app.autoscale.insert(kind, *rule);
         Ok(())
     })
@@ -53,12 +50,12 @@ pub(crate) fn check(
     Ok(kind)
 }
 
-/// `DELETE autoscale`: the count stays as it is from now on.
-pub(crate) fn remove(controller: &Controller, call: &Call) -> Result<App, ApiError> {
-    apps::change_app(controller, call, |app| {
-        let kind = app.autoscale.keys().find(|kind| kind.as_str() == call.param(1)).cloned();
+/// Remove a rule. The count stays as it is from now on.
+pub(crate) fn remove(controller: &Controller, caller: &Caller, app: &str, name: &str) -> Result<App, ApiError> {
+    change_app(controller, caller, app, |app| {
+        let kind = app.autoscale.keys().find(|kind| kind.as_str() == name).cloned();
         let kind = kind.ok_or_else(|| {
-            let error = ApiError::not_found("autoscaling of process type", call.param(1));
+            let error = ApiError::not_found("autoscaling of process type", name);
             error.hint("`slipway autoscale` lists the autoscaled process types")
         })?;
         app.autoscale.remove(&kind);

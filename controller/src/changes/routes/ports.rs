@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use api::cell::HOSTS;
-use rpc_server::serve::Call;
 use stdx::IntoTree as _;
 use types::app::App;
 use types::{ApiError, Fault};
 
-use super::duplicate;
+use super::names::duplicate;
 use crate::limits::{TCP_PORTS, TCP_ROUTES_MAX};
+use crate::records::change::Caller;
 use crate::records::permissions::need_cluster_admin;
 use crate::records::routes::{named, parent_of};
 use crate::records::state::Controller;
@@ -18,7 +18,7 @@ use crate::records::state::Controller;
 const RESERVED: [u16; 5] = [53, 80, 443, 7400, 7401];
 
 /// The port that is asked for if it can be had; for 0 the lowest that is free.
-pub(super) fn choose(controller: &Controller, call: &Call, app: &App, asked: u16) -> Result<u16, ApiError> {
+pub(super) fn choose(controller: &Controller, caller: &Caller, app: &App, asked: u16) -> Result<u16, ApiError> {
     let (routes, used) = (named(&controller.store, "tcp:")?, used(controller)?);
     let range = format!("{} to {}", TCP_PORTS.start(), TCP_PORTS.end());
     // The admins of an app are those of its previews too.
@@ -28,7 +28,7 @@ pub(super) fn choose(controller: &Controller, call: &Call, app: &App, asked: u16
     let parent = if *owner == app.id { app.clone() } else { controller.app(owner.as_str())?.value };
     let family = previews.chain([parent]).map(|app| parent_of(&app)).into_set();
     if routes.iter().filter(|route| family.contains(&route.parent_ref)).count() >= TCP_ROUTES_MAX {
-        need_cluster_admin(call.by(), &format!("giving an app more than {TCP_ROUTES_MAX} TCP routes"))?;
+        need_cluster_admin(&caller.principal, &format!("giving an app more than {TCP_ROUTES_MAX} TCP routes"))?;
     }
     let route_at = |port: u16| routes.iter().find(|route| route.port == port);
     if asked == 0 {
@@ -39,10 +39,10 @@ pub(super) fn choose(controller: &Controller, call: &Call, app: &App, asked: u16
         });
     }
     if !TCP_PORTS.contains(&asked) {
-        need_cluster_admin(call.by(), &format!("a port outside {range}"))?;
+        need_cluster_admin(&caller.principal, &format!("a port outside {range}"))?;
     }
     match (route_at(asked), used.get(&asked)) {
-        (Some(route), _) => Err(duplicate(controller, call, route)),
+        (Some(route), _) => Err(duplicate(controller, caller, route)),
         (None, Some(how)) => {
             Err(Fault::RouteTaken.error(format!("port {asked} is {how}")).hint("leave the port out to get a free one"))
         }
