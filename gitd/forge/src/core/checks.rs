@@ -11,6 +11,10 @@ use super::messages::Checks;
 /// The length of a check's name in a message.
 const NAME_CHARS_MAX: usize = 80;
 
+/// The events by which a commit starts a workflow. GitHub also attaches schedules, Dependabot's updates and other runs that test
+/// nothing to the default branch's latest commit.
+const COMMIT_EVENTS: [&str; 4] = ["push", "pull_request", "pull_request_target", "merge_group"];
+
 /// Whether a status is one that Slipway has posted, for any app.
 pub(crate) fn is_own(check: &Value) -> bool {
     name(check).starts_with(CONTEXT)
@@ -54,7 +58,8 @@ fn newest<'a>(items: impl IntoIterator<Item = &'a Value>, key: [&str; 2]) -> Vec
 /// The result on GitHub. A job that depends on another has no check run until it starts, so only its workflow run shows
 /// that more will follow. Earlier runs of a workflow for the same event stay on the commit, and do not count.
 pub(crate) fn of_github(workflow_runs: &[Value], check_runs: &[Value]) -> Checks {
-    let current = newest(workflow_runs, ["/workflow_id", "/event"]);
+    let is_caused = |run: &&Value| run["event"].as_str().is_none_or(|event| COMMIT_EVENTS.contains(&event));
+    let current = newest(workflow_runs.iter().filter(is_caused), ["/workflow_id", "/event"]);
     let suite = |run: &Value| run["check_suite_id"].as_u64();
     let current_suites = current.iter().copied().filter_map(suite).into_set();
     let superseded: BTreeSet<u64> =
@@ -102,6 +107,15 @@ mod tests {
             Checks::Failed("audit".into()),
         ];
         assert_eq!([1, 2, 3, 4, 5].map(|count| combine(&all[..count])), expected);
+    }
+
+    #[test]
+    fn runs_that_the_commit_did_not_cause_count_for_nothing() {
+        for event in ["dynamic", "schedule", "workflow_dispatch"] {
+            let failed = [run(1, 7, "push", Some("success")), run(2, 8, event, Some("failure"))];
+            assert_eq!(of_github(&failed, &[job(1, 1, "success"), job(2, 2, "failure")]), Checks::Passed);
+            assert_eq!(of_github(&[run(2, 8, event, Some("success"))], &[job(2, 2, "success")]), Checks::Absent);
+        }
     }
 
     #[test]
