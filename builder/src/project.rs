@@ -3,6 +3,7 @@
 mod files;
 mod supplier;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
@@ -79,13 +80,27 @@ impl Pipeline<'_> {
         let is_first = self.current.as_ref().and_then(crate::source_of).is_none();
         let variables = context.release()?.map(|release| release.env).unwrap_or_default();
         self.secrets.add("", &variables);
-        let files = &Files { archive, variables };
-        let (project, mut request) = self.load(files, name)?;
+        let mut files = Files { archive, variables };
+        let (project, mut request, options) = self.load(&files, name)?;
+        if app.preview.is_none() {
+            request.project.preview_environments =
+                preview_environments(&mut files, &project, options).unwrap_or_else(|error| {
+                    output.warn(&format!(
+                        "the scrub command will lack its service's variables: {}",
+                        os::text::plain(&error.to_string())
+                    ));
+                    BTreeMap::new()
+                });
+        }
+        let files = &files;
         request.notes.iter().for_each(|note| output.detail(&os::text::plain(&format!("note: {note}"))));
         request.project.revision = commit_meta(build, self.revision.branch.as_deref());
         (request.project.copies_data, request.project.remove_orphans) = (true, true);
+        // A value that the file spells out is in the repository. One that it takes from the app's variables is masked already.
+        let mut literals = BTreeSet::new();
         for service in request.project.services.values() {
-            [&service.environment, &service.secrets].into_iter().for_each(|values| self.secrets.add("", values));
+            self.secrets.add("", &service.secrets);
+            literals.extend(service.environment.values().cloned());
         }
         self.enter("Deploying the services");
         let (controller, uploader) = match app.preview {
@@ -127,7 +142,7 @@ impl Pipeline<'_> {
         let urls =
             Vec::from_iter(outcome.iter().flatten().flat_map(|status| &status.addresses).map(|address| &address.url));
         for mut env in supplier.seen.take() {
-            env.retain(|_, value| !urls.contains(&&*value));
+            env.retain(|_, value| !urls.contains(&&*value) && !literals.contains(value));
             self.secrets.add("", &env);
         }
         let services = outcome?;
@@ -141,14 +156,7 @@ impl Pipeline<'_> {
             });
             build.setup_error = outcome.err();
         }
-        let urls = |status: &ComposeStatus| {
-            Vec::from_iter(status.addresses.iter().map(|address| format!("{}: {}", status.service, address.url)))
-        };
-        Ok(services
-            .iter()
-            .flat_map(urls)
-            .chain([format!("services: slipway compose ps --project-name {name}")])
-            .collect())
+        Ok(closing_lines(name, &services))
     }
 
     fn seed(&mut self, service: &Context<'_>, line: &str) -> Result<(), String> {
@@ -159,7 +167,7 @@ impl Pipeline<'_> {
         self.run_script(service, ("the seed command", line), &release, is_image)
     }
 
-    fn load(&self, files: &Files, name: &str) -> Result<(Project, Request), ApiError> {
+    fn load(&self, files: &Files, name: &str) -> Result<(Project, Request, compose::Options), ApiError> {
         let app = &self.context.app;
         let parent = app
             .preview
@@ -203,8 +211,33 @@ impl Pipeline<'_> {
         })?;
         let build = self.options.iter().any(|option| *option != BuildOption::Rebuild);
         let request = Request::new(files, &project, &Flags { build, pull: false }).map_err(in_app)?;
-        Ok((project, request))
+        Ok((project, request, options))
     }
+}
+
+/// The variables of each service as a preview reads the files: without the app's own, except for references to those that it inherits.
+fn preview_environments(
+    files: &mut Files,
+    project: &Project,
+    options: compose::Options,
+) -> Result<BTreeMap<String, Map>, compose::Error> {
+    let Some(previews) = project.settings.previews.as_ref().filter(|previews| !previews.scrub.is_empty()) else {
+        return Ok(BTreeMap::new());
+    };
+    let mut variables = files.variables.clone();
+    variables.retain(|name, _| name.starts_with("COMPOSE_") || name.starts_with("SLIPWAY_"));
+    for name in previews.inherit.iter().filter_map(|entry| entry.split('=').next()) {
+        variables.entry(name.to_owned()).or_insert_with(|| types::compose::reference(name));
+    }
+    let _turn = LOADING.lock().unwrap_or_else(PoisonError::into_inner);
+    let own = std::mem::replace(&mut files.variables, variables);
+    let loaded = compose::load(files, &compose::Options { is_preview: true, ..options });
+    files.variables = own;
+    let mut all = BTreeMap::new();
+    for (name, service) in loaded?.services {
+        all.insert(name, service.environment.into_iter().filter_map(|(name, value)| Some((name, value?))).collect());
+    }
+    Ok(all)
 }
 
 fn apply(mut deployment: Deployment<'_, Receiver<'_>>) -> Result<Vec<ComposeStatus>, ApiError> {
@@ -218,4 +251,12 @@ fn apply(mut deployment: Deployment<'_, Receiver<'_>>) -> Result<Vec<ComposeStat
     }
     describe(&deployment.shown(&plan)).iter().for_each(|line| output.detail(&os::text::plain(line)));
     deployment.apply(&plan)
+}
+
+/// The addresses of the services, and the command that lists them.
+fn closing_lines(project: &str, services: &[ComposeStatus]) -> Vec<String> {
+    let urls = |status: &ComposeStatus| {
+        Vec::from_iter(status.addresses.iter().map(|address| format!("{}: {}", status.service, address.url)))
+    };
+    services.iter().flat_map(urls).chain([format!("services: slipway project ps --project-name {project}")]).collect()
 }

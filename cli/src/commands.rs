@@ -127,7 +127,8 @@ enum Command {
     Stack(stack::Stack),
     /// Deploy an image, or build and deploy a directory or an archive
     Deploy(deploy::Deploy),
-    /// Deploy the services of a Compose file, list them and remove them
+    /// Deploy the services of a Compose file as one project, list them, roll them back and remove them
+    #[command(name = "project", visible_alias = "compose")]
     Compose(compose::Compose),
     /// Build and deploy the current source again, or an earlier commit
     Rebuild(builds::Rebuild),

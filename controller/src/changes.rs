@@ -20,6 +20,7 @@ pub(crate) mod links;
 pub(crate) mod log_tail;
 pub(crate) mod logins;
 pub(crate) mod previews;
+pub(crate) mod projects;
 pub(crate) mod releases;
 pub(crate) mod resources;
 pub(crate) mod restore;

@@ -38,6 +38,10 @@ pub(crate) const TABLE: &[Action] = &[
     action("/new/image", AppAdmin, create::from_image),
     action("/new/empty", AppAdmin, |request, form, _| create::empty(request, form)),
     action("/new/compose", AppAdmin, compose::up),
+    action("/apps/:app/project/apply", AppDeploy, |request, _, progress| compose::apply_variables(request, progress)),
+    action("/apps/:app/revisions/:revision/rollback", AppDeploy, |request, _, progress| {
+        compose::roll_back(request, progress)
+    }),
     action("/apps/:app/deploy/git", AppDeploy, create::deploy_git),
     action("/apps/:app/deploy/image", AppDeploy, create::deploy_image),
     action("/apps/:app/rebuild", AppDeploy, create::rebuild),

@@ -13,13 +13,14 @@ mod request;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::controller::{self as endpoints, BuildResult, PullPolicy};
+use api::controller::{self as endpoints, BuildResult, Capability, PullPolicy};
 use image::{Reference, names};
 use rpc::client::Body;
 use rpc::{CallError, Client};
 use types::app::{App, Artifact};
 use types::compose::{
-    ComposeAction, ComposeChange, ComposeEvent, ComposeFilesOrder, ComposeImageOrder, ComposePlan, ComposeStatus,
+    ComposeAction, ComposeChange, ComposeEvent, ComposeFilesOrder, ComposeImageOrder, ComposePlan, ComposeProject,
+    ComposeStatus, ComposeVolume,
 };
 use types::{ApiError, AppName, ArtifactId, Code, Fault, ReleaseId};
 
@@ -75,7 +76,7 @@ pub trait Supplier {
     fn fill(&self, order: &ComposeFilesOrder) -> Result<(), Self::Error> {
         let error = Fault::Validation
             .error(format!("the volume {} starts with local files, which only the command line uploads", order.volume));
-        Err(error.hint("run `slipway compose up` once in the directory that has them").into())
+        Err(error.hint("run `slipway project up` once in the directory that has them").into())
     }
 
     /// The controller as it is called for the upload of mounted files.
@@ -148,40 +149,39 @@ impl<S: Supplier> Deployment<'_, S> {
     }
 
     fn controller(&self) -> Client {
-        self.supplier.controller().clone().header(endpoints::READS_EXTENSION, "1".to_owned())
+        with_extension(self.supplier)
     }
 
-    /// An earlier controller refuses the names of volumes, `on-failure` and the copy of data. It gets the request without them.
+    /// Leaves out of the request what an earlier controller lacks, where it can do without.
     fn ask(&mut self) -> Result<ComposePlan, CallError> {
-        let mut all = self.request.project.services.values().map(|service| &service.settings);
+        let status = self.controller().call(&endpoints::STATUS, &[], &())?.data;
+        let project = &mut self.request.project;
+        let mut all = project.services.values().map(|service| &service.settings);
         if all.any(|one| {
             one.visitors != types::audience::AudienceSettings::default()
                 || one.routes.iter().any(|route| route.policy.needs_visitors_format())
         }) {
-            endpoints::require_guards(&self.controller().call(&endpoints::STATUS, &[], &())?.data)
-                .map_err(CallError::Refused)?;
+            endpoints::require_guards(&status).map_err(CallError::Refused)?;
         }
-        loop {
-            let error = match self.controller().call(&endpoints::COMPOSE_PLAN, &[self.name], &self.request.project) {
-                Err(CallError::Refused(error)) if error.message.contains("unknown field `") => error,
-                outcome => return outcome,
-            };
-            let (project, message) = (&mut self.request.project, error.message.as_str());
-            let unchanged = project.clone();
-            project.copies_data &= !message.contains("field `copies_data`");
+        if !status.has(Capability::ProjectRevisions) {
+            (project.starts_empty, project.keeps_partial) = (false, false);
+            project.preview_environments.clear();
+        }
+        let has_settings = status.has(Capability::ProjectSettings);
+        if !has_settings {
+            project.copies_data = false;
             for service in project.services.values_mut() {
-                service.restarts_on_failure &= !message.contains("field `restarts_on_failure`");
-                let named = service
-                    .volumes
-                    .iter_mut()
-                    .filter(|mount| !mount.source.as_ref().is_some_and(|source| source.contains('/')));
-                named.filter(|_| message.contains("field `name`")).for_each(|mount| mount.name = None);
+                service.restarts_on_failure = false;
+                let is_named =
+                    |mount: &&mut ComposeVolume| !mount.source.as_ref().is_some_and(|source| source.contains('/'));
+                service.volumes.iter_mut().filter(is_named).for_each(|mount| mount.name = None);
             }
-            if *project == unchanged {
-                return Err(CallError::Refused(
-                    error.hint("the cluster's version lacks a key of this file; `slipway upgrade` upgrades it"),
-                ));
-            }
+        }
+        match self.controller().call(&endpoints::COMPOSE_PLAN, &[self.name], &self.request.project) {
+            Err(CallError::Refused(error)) if !has_settings => Err(CallError::Refused(
+                error.also("if the cluster's version lacks a key of this file, `slipway upgrade` upgrades it"),
+            )),
+            outcome => outcome,
         }
     }
 
@@ -214,7 +214,7 @@ impl<S: Supplier> Deployment<'_, S> {
         }
         let mut uploaded = Vec::new();
         loop {
-            let outcome = self.follow(plan)?;
+            let outcome = follow(self.supplier, &self.request.project, plan)?;
             self.request.project.expects = None;
             match outcome {
                 Outcome::Done(services) => return Ok(services),
@@ -250,41 +250,63 @@ impl<S: Supplier> Deployment<'_, S> {
         };
         let error =
             ApiError::new(Code::PreconditionFailed, format!("the plan is stale: it would now remove more of {app}"));
-        Err(error.hint("review the new one: slipway compose up --dry-run").into())
+        Err(error.hint("review the new one: slipway project up --dry-run").into())
     }
+}
 
-    fn follow(&self, plan: &ComposePlan) -> Result<Outcome, S::Error> {
-        let (id, controller) = (os::entropy::uuid(), self.controller().timeout(None));
-        let (mut seen, mut refusals) = (0_u64, 0);
-        self.supplier.await_end(plan, &id, || {
-            let query = [("id", id.as_str()), ("seen", &seen.to_string())];
-            for event in controller.lines(&endpoints::COMPOSE_UP, &[self.name], &query, &self.request.project)? {
-                match event {
-                    Ok(ComposeEvent::Progress { service, text }) if !text.is_empty() => {
-                        seen += 1;
-                        self.supplier.note(&format!("{service}: {text}"));
-                    }
-                    Ok(ComposeEvent::Images(orders)) => return Ok(Outcome::Images(orders)),
-                    Ok(ComposeEvent::Files(order)) => return Ok(Outcome::Files(order)),
-                    Ok(ComposeEvent::Done(services)) => return Ok(Outcome::Done(services)),
-                    // A keep-alive, or an event of a newer version.
-                    Ok(_) | Err(CallError::Decode { .. }) => {}
-                    // A controller of 103bc085 begins again with each request, and may end each run with the same temporary error.
-                    Err(CallError::Refused(error)) => {
-                        refusals += 1;
-                        return Err(CallError::Refused(ApiError {
-                            retryable: error.retryable && refusals < REFUSALS_MAX,
-                            ..error
-                        }));
-                    }
-                    Err(error) => return Err(error),
-                }
-                self.supplier.tick(&id).map_err(CallError::Refused)?;
-            }
-            let lost = "the connection to the controller was lost before the project was deployed";
-            Err(CallError::Refused(ApiError::retryable(Code::Unavailable, lost)))
-        })
+fn with_extension(supplier: &impl Supplier) -> Client {
+    supplier.controller().clone().header(endpoints::READS_EXTENSION, "1".to_owned())
+}
+
+/// Deploys a stored revision as planned, and returns the services.
+///
+/// # Errors
+/// If the run fails.
+pub fn reuse<S: Supplier>(
+    supplier: &S,
+    request: &ComposeProject,
+    plan: &ComposePlan,
+) -> Result<Vec<ComposeStatus>, S::Error> {
+    match follow(supplier, request, plan)? {
+        Outcome::Done(services) => Ok(services),
+        Outcome::Images(_) | Outcome::Files(_) => {
+            let error = Fault::NothingToRun.error("the revision lacks the code or the files of a service");
+            Err(error.hint("deploy its files again").into())
+        }
     }
+}
+
+fn follow<S: Supplier>(supplier: &S, request: &ComposeProject, plan: &ComposePlan) -> Result<Outcome, S::Error> {
+    let (id, controller) = (os::entropy::uuid(), with_extension(supplier).timeout(None));
+    let (mut seen, mut refusals) = (0_u64, 0);
+    supplier.await_end(plan, &id, || {
+        let query = [("id", id.as_str()), ("seen", &seen.to_string())];
+        for event in controller.lines(&endpoints::COMPOSE_UP, &[&plan.project], &query, request)? {
+            match event {
+                Ok(ComposeEvent::Progress { service, text }) if !text.is_empty() => {
+                    seen += 1;
+                    supplier.note(&format!("{service}: {text}"));
+                }
+                Ok(ComposeEvent::Images(orders)) => return Ok(Outcome::Images(orders)),
+                Ok(ComposeEvent::Files(order)) => return Ok(Outcome::Files(order)),
+                Ok(ComposeEvent::Done(services)) => return Ok(Outcome::Done(services)),
+                // A keep-alive, or an event of a newer version.
+                Ok(_) | Err(CallError::Decode { .. }) => {}
+                // A controller of 103bc085 begins again with each request, and may end each run with the same temporary error.
+                Err(CallError::Refused(error)) => {
+                    refusals += 1;
+                    return Err(CallError::Refused(ApiError {
+                        retryable: error.retryable && refusals < REFUSALS_MAX,
+                        ..error
+                    }));
+                }
+                Err(error) => return Err(error),
+            }
+            supplier.tick(&id).map_err(CallError::Refused)?;
+        }
+        let lost = "the connection to the controller was lost before the project was deployed";
+        Err(CallError::Refused(ApiError::retryable(Code::Unavailable, lost)))
+    })
 }
 
 /// One line for each service, and more for its notes. Those of an unchanged one were shown when it was deployed, but a warning stays.
@@ -297,6 +319,8 @@ pub fn describe(plan: &ComposePlan) -> Vec<String> {
             ComposeAction::Create => "create",
             ComposeAction::Deploy => "deploy",
             ComposeAction::Update => "update",
+            ComposeAction::Unchanged if change.is_held => "held",
+            ComposeAction::Unchanged if change.is_dropped => "dropped",
             ComposeAction::Unchanged => "unchanged",
             ComposeAction::Orphan => "orphan",
             ComposeAction::Stop => "stop",
@@ -311,8 +335,7 @@ pub fn describe(plan: &ComposePlan) -> Vec<String> {
                 change.drift.join(", ")
             )
         });
-        let is_kept = |note: &&String| note.starts_with("warning: keeps") || note.starts_with("warning: its datastore");
-        let notes = change.notes.iter().filter(|note| change.action != ComposeAction::Unchanged || is_kept(note));
+        let notes = if change.action == ComposeAction::Unchanged { &change.reminders } else { &change.notes };
         lines.extend(drift.iter().chain(notes).map(|note| format!("  {:width$}    {note}", "")));
     }
     lines

@@ -73,20 +73,26 @@ pub fn load(source: &dyn Source, options: &Options) -> Result<Project, Error> {
 fn read_project(reader: &mut Reader, options: &Options) -> Result<Project, Error> {
     let (mut files, scope) = locate(reader, options)?;
     let mut missing = None;
+    let mut own_file = None;
     if let Some(environment) = &options.environment {
         if environment.is_empty() || normal_name(environment) != *environment {
             return Err(Finding::new(format!("{environment:?} is not a valid name of an environment")).into());
         }
         match variant(reader, &files[0], environment) {
-            Ok(file) => files.push(file),
+            Ok(file) => files.push(own_file.insert(file).clone()),
             Err(file) => missing = Some((environment, file)).filter(|_| environment != PRODUCTION),
         }
     }
     files.extend(variant(reader, &files[0], "preview").ok().filter(|_| options.is_preview));
     let scope = Rc::new(scope);
     let mut documents = Vec::new();
+    let mut with_own_routes = Vec::new();
     for file in &files {
-        documents.extend(reader.documents(file, &scope.directory, &scope, None)?);
+        let read = reader.documents(file, &scope.directory, &scope, None)?;
+        if Some(file) == own_file.as_ref() {
+            with_own_routes.extend(read.iter().flat_map(services_with_routes));
+        }
+        documents.extend(read);
     }
     let base_name = project_name(reader, options, &scope, &documents)?;
     let name =
@@ -116,7 +122,35 @@ fn read_project(reader: &mut Reader, options: &Options) -> Result<Project, Error
             finding.with_hint("Create it, or list the name under x-slipway.environments."),
         )));
     }
+    if let Some(environment) = options.environment.as_ref().filter(|environment| *environment != PRODUCTION) {
+        reader.notes.extend(leave_out_domains(&mut project, environment, &with_own_routes));
+    }
     Ok(project)
+}
+
+/// The services whose `routes` a document sets.
+fn services_with_routes(document: &Node) -> Vec<String> {
+    let services = Field::new(document, "").entries_of("services").into_iter();
+    services.filter(|(_, service)| service.get("x-slipway.routes").is_some()).map(|(name, _)| name.to_owned()).collect()
+}
+
+/// Remove the domains that an environment's own file does not name, since they are production's. Returns a note for each service.
+fn leave_out_domains(project: &mut Project, environment: &str, with_own_routes: &[String]) -> Vec<Finding> {
+    let mut left_out = Vec::new();
+    for (name, service) in project.services.iter_mut().filter(|(name, _)| !with_own_routes.contains(name)) {
+        let (domains, others): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut service.settings.routes).into_iter().partition(|route| !route.domain.is_empty());
+        service.settings.routes = others;
+        if !domains.is_empty() {
+            left_out.push((name.clone(), Vec::from_iter(domains.into_iter().map(|route| route.domain + &route.path))));
+        }
+    }
+    let note = |(service, domains): (String, Vec<String>)| {
+        let text = format!("the environment {environment} does not get {}", domains.join(", "));
+        let hint = format!("To give it domains, set the service's `routes` in compose.{environment}.yaml.");
+        project.finding(&format!("services.{service}.x-slipway.routes"), text).with_hint(hint)
+    };
+    left_out.into_iter().map(note).collect()
 }
 
 fn in_order(mut findings: Vec<Finding>) -> Vec<Finding> {

@@ -82,6 +82,9 @@ pub struct ProjectSettings {
     /// The mounted directories that become volumes with their files.
     #[serde(skip_serializing_if = "is_default")]
     pub copy: Vec<String>,
+    /// Whether the services that are deployed return to their previous releases when another fails. Default: true.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rollback_on_failure: Option<bool>,
 }
 
 /// The key `x-slipway` of a volume.

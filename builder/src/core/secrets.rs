@@ -1,13 +1,15 @@
 //! Masks the values of config variables in the text that a build leaves behind: its log, its error and its step names.
 
 use types::app::{Map, Release};
+use types::compose::ENVIRONMENT;
 use types::stack::{BUILD_CONTEXT, BUILD_TARGET, BUILDER, DOCKERFILE};
 
 /// Shorter values are not searched for across line breaks: they would match too much.
 const WRAPPED_BYTES_MIN: usize = 8;
 
-/// The settings that choose the Dockerfile. They are not secret, and their values are common words of a log.
-const PUBLIC: [&str; 4] = [BUILDER, DOCKERFILE, BUILD_CONTEXT, BUILD_TARGET];
+/// The settings that choose the Dockerfile and a project's files. They are not secret, and their values are common words of a log.
+const PUBLIC: [&str; 7] =
+    [BUILDER, DOCKERFILE, BUILD_CONTEXT, BUILD_TARGET, ENVIRONMENT, "COMPOSE_FILE", "COMPOSE_PROFILES"];
 
 /// Every value that a build's jobs could read, by the label that replaces it.
 #[derive(Debug, Default)]

@@ -186,7 +186,7 @@ pub(crate) fn delete(context: &Context, args: &Delete) -> Result<()> {
     ));
     if let Some(project) = types::compose::home_of(&app).filter(|_| app.preview.is_none()) {
         term::note(&format!(
-            "warning: it had the secrets of project {project}, whose services keep running; `slipway compose down --project-name {project}` stops them"
+            "warning: it had the secrets of project {project}, whose services keep running; `slipway project down --project-name {project}` stops them"
         ));
     }
     args.purge.explain(&controller, |entry| entry.id == gone.id);
@@ -296,7 +296,7 @@ pub(crate) fn show(context: &Context) -> Result<()> {
         }
     }
     crate::cluster::status::print_conditions(&conditions, 9);
-    Ok(())
+    super::compose::members::describe(context, &controller, &app)
 }
 
 fn is_system(app: &App) -> bool {

@@ -3,9 +3,12 @@
 mod export;
 mod habits;
 mod hints;
+pub(crate) mod members;
 mod new;
+pub(crate) mod revisions;
 mod secrets;
 mod show;
+mod stored;
 mod supplier;
 
 use std::path::{Path, PathBuf};
@@ -20,7 +23,8 @@ use stdx::IntoTree as _;
 use types::ApiError;
 use types::compose::ComposeAction;
 
-use self::supplier::{Terminal, follower};
+use self::stored::follower;
+use self::supplier::Terminal;
 use crate::data::resource::operation::explain_old_controller;
 use crate::support::context::Context;
 use crate::support::failure::{Exit, invalid};
@@ -68,6 +72,20 @@ enum Verb {
         all: bool,
         #[arg(hide = true)]
         services: Vec<String>,
+    },
+    /// List the revisions: the states in which all services have run together
+    Releases {
+        /// Number of recent revisions
+        #[arg(short = 'n', long, default_value_t = 20)]
+        lines: usize,
+    },
+    /// Take all services back to an earlier revision, without a build
+    Rollback {
+        /// Number of the revision, as r3; default: the previous one
+        revision: Option<String>,
+        /// Show the changes without making them
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Print the merged and interpolated project as JSON, and check that it can run here
     Config,
@@ -146,6 +164,9 @@ struct Up {
     /// Move removed datastores to the trash, and with --remove-orphans also services that have data
     #[arg(long)]
     delete_data: bool,
+    /// Let services move from their data to new, empty volumes and databases; the old data stays
+    #[arg(long)]
+    start_empty: bool,
     /// Build the images even if their contexts are unchanged
     #[arg(long)]
     build: bool,
@@ -178,7 +199,7 @@ impl Compose {
         match &self.verb {
             Some(Verb::Other(words)) => Err(refusal(&words[0], &words[1..])),
             Some(Verb::Up(flags)) if flags.force_recreate => {
-                let message = "`compose up` has no --force-recreate".to_owned();
+                let message = "`project up` has no --force-recreate".to_owned();
                 Err(ApiError { message, ..refusal("up", &flags.services) })
             }
             // Docker's `--pull` takes a policy.
@@ -198,6 +219,10 @@ pub(crate) fn compose(context: &Context, args: Compose) -> Result<Exit> {
         Some(Verb::Up(flags)) => return up(context, &files, &flags, None),
         Some(Verb::Promote(flags)) => return promote(context, files, flags),
         Some(Verb::Down(flags)) => down(context, &files.name()?, &flags)?,
+        Some(Verb::Releases { lines }) => revisions::list(context, &files.name()?, lines)?,
+        Some(Verb::Rollback { revision, dry_run }) => {
+            revisions::rollback(context, &files.name()?, revision.as_deref(), dry_run)?
+        }
         Some(Verb::Config) => {
             let project = files.load()?;
             term::json(&project)?;
@@ -208,7 +233,7 @@ pub(crate) fn compose(context: &Context, args: Compose) -> Result<Exit> {
         Some(Verb::Export { apps }) => {
             let name = files.project_name.as_ref().map(|_| files.name()).transpose()?.or(apps.first().cloned());
             let name = name.ok_or_else(|| {
-                invalid("`compose export` needs apps, or a project").hint("name them, or add --project-name")
+                invalid("`project export` needs apps, or a project").hint("name them, or add --project-name")
             })?;
             export::export(context, &name, &apps, files.output())?;
         }
@@ -244,10 +269,10 @@ fn down(context: &Context, name: &str, flags: &Down) -> Result<()> {
 pub(crate) fn deploy(context: &Context, file: &Path, dry_run: bool) -> Result<()> {
     let files = Files { file: vec![file.to_owned()], ..Files::default() };
     let hint = |error: &ApiError| {
-        let flag = ["--project-name", "--remove-orphans", "--file", "--no-copy"]
+        let flag = ["--project-name", "--remove-orphans", "--file", "--no-copy", "--start-empty"]
             .into_iter()
             .find(|flag| error.advice().contains(flag))?;
-        Some(format!("{}\n{flag} is a flag of `slipway compose up --file {}`", error.advice(), file.display()))
+        Some(format!("{}\n{flag} is a flag of `slipway project up --file {}`", error.advice(), file.display()))
     };
     let flags = Up { review: Review { dry_run, ..Review::default() }, ..Up::default() };
     up(context, &files, &flags, None).map(drop).map_err(|error| hints::rewrite(error, hint))
@@ -303,6 +328,7 @@ fn request(project: &Project, flags: &Up) -> Result<Request> {
     body.managed = flags.managed.iter().cloned().into_set();
     body.remove_orphans = flags.remove_orphans;
     body.deletes_data = flags.delete_data;
+    body.starts_empty = flags.start_empty;
     body.adopts = flags.adopt;
     body.copies_data = !flags.no_copy
         && (!body.managed.is_empty() || body.services.values().any(|one| one.settings.managed.is_some()));
@@ -312,8 +338,8 @@ fn request(project: &Project, flags: &Up) -> Result<Request> {
 
 fn promote(context: &Context, mut files: Files, flags: Promote) -> Result<Exit> {
     let from = files.environment.clone().ok_or_else(|| {
-        invalid("`compose promote` needs the environment whose code is promoted")
-            .hint("slipway compose promote --environment staging")
+        invalid("`project promote` needs the environment whose code is promoted")
+            .hint("slipway project promote --environment staging")
     })?;
     let source = files.load()?;
     let order = &source.settings.environments;
@@ -346,14 +372,19 @@ fn up(context: &Context, files: &Files, flags: &Up, promotes: Option<String>) ->
         return Ok(if review.exit_code && show::has_changes(&shown) { Exit::Changes } else { Exit::Success });
     }
     show::plan(&shown, term::note);
+    let has_revisions = revisions::are_known(&supplier.controller)?;
     let mut questions = Vec::from_iter(
         promotes.filter(|_| show::has_changes(&plan)).map(|source| (format!("promoting {source} to {name}"), name)),
     );
     for change in &plan.services {
         let service = change.service.as_str();
         if change.managed && change.action == ComposeAction::Deploy {
-            let data =
-                if change.notes.iter().any(|note| note.contains("gets a copy")) { "a copy of its" } else { "an empty" };
+            // An earlier controller does not say which, and its plan above has a note on it.
+            let data = match (change.gets_copy, has_revisions) {
+                (true, _) => "a copy of its",
+                (false, true) => "an empty",
+                (false, false) => "a managed",
+            };
             questions.push((format!("replacing service {service} with {data} database"), service));
         }
         questions.extend(change.deletes.iter().map(|data| (format!("deleting {data} of service {service}"), service)));

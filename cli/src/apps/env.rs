@@ -11,11 +11,13 @@ use types::dotenv::is_name;
 use types::secret::HIDDEN;
 use types::{ApiError, Code, Fault, ProcessType};
 
+use crate::apps::compose::revisions;
 use crate::releases::deployments::DeployOptions;
 use crate::releases::release;
 use crate::support::context::Context;
 use crate::support::input::asked;
 use crate::support::term::{self, Format};
+use anyhow::Context as _;
 
 mod import;
 
@@ -135,7 +137,7 @@ pub(crate) fn env(context: &Context, args: Env) -> Result<()> {
             let what = format!("unset {}{}", names.join(", "), scope.words());
             release::change(context, &controller, &app, &options, &what, |new| unset(&scope, new, &names))?;
             let names = Vec::from_iter(names.iter().map(String::as_str));
-            mind_resources(&controller, &app, &names);
+            pass_on(context, &controller, &app, &options, &names)?;
             warn_of_overrides(context, &controller, &app, &scope, &names);
             Ok(())
         }
@@ -156,7 +158,7 @@ fn set(
         scope.of(new)?.extend(given.clone());
         Ok(())
     })?;
-    mind_resources(controller, app, &names);
+    pass_on(context, controller, app, options, &names)?;
     warn_of_overrides(context, controller, app, scope, &names);
     for name in names.iter().filter(|name| types::stack::is_build_setting(name)) {
         term::note(&format!("{name} takes effect with the next build"));
@@ -181,6 +183,16 @@ fn warn_of_overrides(context: &Context, controller: &Client, app: &App, scope: &
             ));
         }
     }
+}
+
+/// Deploy the services that use the changed variables of a project, or say what else the change affects.
+fn pass_on(context: &Context, controller: &Client, app: &App, options: &DeployOptions, names: &[&str]) -> Result<()> {
+    let may_deploy = !options.dry_run && !options.no_wait;
+    let applied = if may_deploy { revisions::apply_variables(context, controller, app, names) } else { Ok(false) };
+    if !applied.context("the variables are saved, but the project's services do not have them")? {
+        mind_resources(controller, app, names);
+    }
+    Ok(())
 }
 
 /// Warn if any of the changed variables belongs to a resource or to a project's file.

@@ -24,7 +24,7 @@ pub(crate) const EXITS: [(&str, &str); 6] = [
     ("2", "usage error"),
     ("3", "the object does not exist"),
     ("4", "the platform is unreachable or not ready"),
-    ("5", "the plan of `compose up --dry-run --exit-code` has changes"),
+    ("5", "the plan of `project up --dry-run --exit-code` has changes"),
 ];
 
 const HEAD: &str = "\

@@ -9,7 +9,7 @@ const GROUPS: [(&str, &str); 9] = [
     ("Apps", "create apps info open env secrets rename delete undelete trash remote meta export import"),
     (
         "Releases",
-        "deploy compose repo previews promote rebuild releases rollback restart deployments builds plan image registry stack build",
+        "deploy project repo previews promote rebuild releases rollback restart deployments builds plan image registry stack build",
     ),
     ("Jobs", "ps log scale run exec top metrics task why autoscale process kill cp"),
     ("Routes", "route acme domain maintenance link network"),
@@ -21,7 +21,7 @@ const GROUPS: [(&str, &str); 9] = [
 ];
 
 /// The commands of daily use, which are all that the top-level help names.
-const DAILY: &str = "create apps info open env delete deploy compose previews releases rollback restart ps log scale run exec \
+const DAILY: &str = "create apps info open env delete deploy project previews releases rollback restart ps log scale run exec \
                      route resource pg volume dashboard login status doctor backups init help commands";
 
 /// The position of a command in help and docs; `None` for one that is in no group.

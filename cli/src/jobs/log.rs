@@ -12,9 +12,11 @@ use crate::jobs::local::LocalApp;
 use crate::support::context::Context;
 use crate::support::term::{self, Format};
 
+mod project;
 pub(crate) mod retention;
 mod search;
 
+use crate::apps::compose::members;
 use search::Search;
 
 /// The default number of lines.
@@ -90,6 +92,13 @@ pub(crate) fn log(context: &Context, Logs { verb, log: args }: &Logs) -> Result<
         // A controller from before users ignores the query.
         let known = controller.call(&endpoints::HOST_PORT_RULE, &[], &());
         known.map_err(|error| crate::data::resource::explain_old_controller(error, "masked logs"))?;
+    }
+    let services = members::of(&controller, &app)?;
+    if !services.is_empty() {
+        let controller = if args.may_be_silent() { controller.timeout(None) } else { controller };
+        return print_all(context, args, |query| {
+            project::open(&controller, &services, query, args.search.is_forward())
+        });
     }
     show(context, controller, &endpoints::LOG, &[app.id.as_str()], args)
 }

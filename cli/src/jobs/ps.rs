@@ -6,10 +6,13 @@ use clap::Args;
 use types::app::{App, Release};
 use types::limit::AtLimit;
 
+use crate::apps::compose::members;
 use crate::help::explain::advise;
 use crate::jobs::local::LocalApp;
 use crate::support::context::{Context, named};
 use crate::support::term::{self, Format};
+
+const COLUMNS: [&str; 7] = ["JOB", "STATE", "AGE", "RESTARTS", "HOST", "RELEASE", "WHY"];
 
 #[derive(Debug, Args)]
 pub(crate) struct Ps {
@@ -40,8 +43,24 @@ pub(crate) fn ps(context: &Context, args: &Ps) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let ended = if args.all { "yes" } else { "no" };
-    let jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", ended)], &())?;
-    print(context, args, &app, &jobs, || Ok(controller.call(&endpoints::APP_RELEASES, &[app.id.as_str()], &())?))
+    let jobs_of = |app: &str| controller.call_query(&endpoints::JOBS, &[app], &[("ended", ended)], &());
+    let releases_of = |app: &str| controller.call(&endpoints::APP_RELEASES, &[app], &());
+    let services = members::of(&controller, &app)?;
+    if services.is_empty() {
+        return print(context, args, &app, &jobs_of(app.id.as_str())?, || Ok(releases_of(app.id.as_str())?));
+    }
+    let (mut jobs, mut rows) = (Vec::new(), Vec::new());
+    for service in &services {
+        let (own, releases) = (jobs_of(service.app.as_str())?, releases_of(service.app.as_str())?);
+        rows.extend(own.iter().map(|job| [vec![service.app.to_string()], row(job, &releases)].concat()));
+        jobs.extend(own);
+    }
+    if context.format == Format::Json || args.quiet || jobs.is_empty() {
+        return print(context, args, &app, &jobs, || Ok(Vec::new()));
+    }
+    term::table(&[&["APP"], &COLUMNS[..]].concat(), &rows);
+    advise(jobs.iter().filter_map(|job| job.reason.as_deref()));
+    Ok(())
 }
 
 fn print(
@@ -64,7 +83,7 @@ fn print(
         term::note(&format!("{} runs no jobs{cause}", app.name));
     }
     let rows: Vec<Vec<String>> = jobs.iter().map(|job| row(job, &releases)).collect();
-    term::table(&["JOB", "STATE", "AGE", "RESTARTS", "HOST", "RELEASE", "WHY"], &rows);
+    term::table(&COLUMNS, &rows);
     advise(jobs.iter().filter_map(|job| job.reason.as_deref()));
     Ok(())
 }

@@ -11,6 +11,7 @@ use types::app::{App, ArtifactKind, Deployment, DeploymentStatus, Map, ProcessSp
 use types::retention::rollback_target;
 use types::{ApiError, Code, Fault, ProcessType};
 
+use crate::apps::compose::{members, revisions};
 use crate::releases::deployments::{DeployOptions, RolloutOptions, end};
 use crate::releases::{history, hold, patch};
 use crate::support::context::Context;
@@ -73,7 +74,7 @@ enum ReleasesVerb {
 
 #[derive(Debug, Args)]
 pub(crate) struct Rollback {
-    /// Release id, or a number as v3; default: the previous release
+    /// Release id, or a number as v3; for a project, a revision as r3. Default: the previous one
     release: Option<String>,
     #[command(flatten)]
     options: DeployOptions,
@@ -91,14 +92,24 @@ pub(crate) struct Restart {
 pub(crate) fn restart(context: &Context, args: &Restart) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    if context.deployed(&controller, &app)?.artifacts.is_empty() {
-        return Err(Fault::NothingToRun.error(format!("{} has nothing to restart yet", app.name)).into());
+    let mut apps = Vec::new();
+    for service in members::of(&controller, &app)?.iter().filter(|service| service.desired > 0) {
+        apps.push(controller.call(&endpoints::APP, &[service.app.as_str()], &())?);
+    }
+    if apps.is_empty() {
+        if context.deployed(&controller, &app)?.artifacts.is_empty() {
+            return Err(Fault::NothingToRun.error(format!("{} has nothing to restart yet", app.name)).into());
+        }
+        apps.push(app);
     }
     let now = os::clock::wall().to_string();
-    change(context, &controller, &app, &args.options, "restart", |new| {
-        new.meta.insert("restarted-at".to_owned(), now.clone());
-        Ok(())
-    })
+    for app in &apps {
+        change(context, &controller, app, &args.options, "restart", |new| {
+            new.meta.insert("restarted-at".to_owned(), now.clone());
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 fn diff(context: &Context, from: Option<&str>, to: Option<&str>, show: bool) -> Result<()> {
@@ -130,6 +141,12 @@ pub(crate) fn releases(context: &Context, args: &Releases) -> Result<()> {
     }
     let controller = context.controller()?;
     let app = context.app(&controller)?;
+    // Scripts get the releases of a project's own app, and its revisions from `project releases`.
+    if context.format != Format::Json
+        && let Some((project, _)) = revisions::of_app(&controller, &app)?
+    {
+        return revisions::list(context, project, args.lines);
+    }
     let releases = controller.call(&endpoints::APP_RELEASES, &[app.id.as_str()], &())?;
     if context.format == Format::Json {
         return term::json(&releases);
@@ -157,6 +174,17 @@ pub(crate) fn releases(context: &Context, args: &Releases) -> Result<()> {
 pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
+    if let Some(project) = types::compose::home_of(&app) {
+        let wanted = match args.release.as_deref() {
+            Some(name) if revisions::number(name).is_none() => {
+                Some(revisions::with_commit_of(&controller, &app, &named(&controller, &app, name)?)?)
+            }
+            other => other.map(str::to_owned),
+        };
+        revisions::rollback(context, project, wanted.as_deref(), args.options.dry_run)?;
+        hold::note_rollback(&controller, &app);
+        return Ok(());
+    }
     let mut current = context.deployed(&controller, &app)?;
     let deployments = controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?;
     let releases = controller.call(&endpoints::APP_RELEASES, &[app.id.as_str()], &())?;
@@ -207,6 +235,12 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
     }
     end(context, &controller, &app, &deployed, deployment, &options, start)?;
     hold::note_rollback(&controller, &app);
+    if let Some(project) = app.meta.get(types::compose::META_PROJECT)
+        && !app.meta.contains_key(types::compose::META_EXTERNAL)
+        && target.original_version() < current.original_version()
+    {
+        term::note(&format!("deployments of project {project} hold this service until its files or settings change"));
+    }
     Ok(())
 }
 

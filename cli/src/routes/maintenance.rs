@@ -1,10 +1,11 @@
-//! `maintenance`: one setting of all routes of an app.
+//! `maintenance`: one setting of all routes of an app, or of a project's services.
 
 use anyhow::Result;
 use api::controller::{self as endpoints, MaintenanceMode};
 use clap::{Args, ValueEnum};
 use types::Fault;
 
+use crate::apps::compose::members;
 use crate::data::resource::explain_old_controller;
 use crate::routes::route::on_or_off;
 use crate::support::context::Context;
@@ -25,13 +26,20 @@ enum State {
 pub(crate) fn maintenance(context: &Context, args: &Maintenance) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
-    let routes = match args.state {
-        Some(state) => controller
-            .repeating()
-            .call(&endpoints::MAINTENANCE_SET, &[app.id.as_str()], &MaintenanceMode { enabled: state == State::On })
-            .map_err(|error| explain_old_controller(error, "maintenance"))?,
-        None => controller.call(&endpoints::ROUTES, &[app.id.as_str()], &())?,
-    };
+    let mut apps = vec![app.name.clone()];
+    apps.extend(members::of(&controller, &app)?.into_iter().map(|service| service.app));
+    let mut routes = Vec::new();
+    for name in &apps {
+        let own = controller.call(&endpoints::ROUTES, &[name.as_str()], &())?;
+        routes.extend(match args.state {
+            Some(state) if !own.is_empty() => controller
+                .clone()
+                .repeating()
+                .call(&endpoints::MAINTENANCE_SET, &[name.as_str()], &MaintenanceMode { enabled: state == State::On })
+                .map_err(|error| explain_old_controller(error, "maintenance"))?,
+            _ => own,
+        });
+    }
     if routes.is_empty() {
         return Err(Fault::RouteNotFound.error(format!("{} has no route", app.name)).into());
     }

@@ -44,8 +44,18 @@ const ROUTES_PER_TXN: usize = 24;
 
 /// Delete an app permanently.
 pub(crate) fn remove(controller: &Controller, by: By<'_>, app: &App) -> Result<Deleted, ApiError> {
+    remove_after(controller, by, app, || shared_volumes::check_unshared(controller, by, app, None))
+}
+
+/// The same with another check than that nobody else mounts its volumes.
+pub(crate) fn remove_after(
+    controller: &Controller,
+    by: By<'_>,
+    app: &App,
+    check: impl Fn() -> Result<(), ApiError>,
+) -> Result<Deleted, ApiError> {
     let ((deleted, app), _) = controller.writer.commit(by, || {
-        shared_volumes::check_unshared(controller, by, app, None)?;
+        check()?;
         let (change, deleted, app) = hide(controller, Change::new(), app)?;
         Ok((erase(controller, change, &app)?, (deleted, app)))
     })?;
@@ -135,6 +145,7 @@ pub(crate) fn remove_rest(controller: &Controller, app: &App) -> Result<(), ApiE
     while controller.writer.commit(By::Platform, || discard_volumes(store, &volumes))?.0 {}
     let artifacts = remove_history(store, app)?;
     super::traces::remove_of_app(store, &app.id)?;
+    controller.writer.commit(By::Platform, || Ok((super::projects::leave(store, app)?, ())))?;
     while controller.writer.commit(By::Platform, || some_services(store, app))?.0 {}
     let id = app.id.as_str();
     View::settle(store)?;

@@ -31,6 +31,8 @@ pub(crate) struct DeployRequest<'a> {
     pub(crate) by: &'a str,
     /// The release on its way that this one was made from.
     pub(crate) made_from: Option<ReleaseId>,
+    /// The deployment of a project for which it pauses after its release command.
+    pub(crate) awaits: Option<&'a str>,
     /// The deployment that it undoes automatically, with the notes that say why.
     pub(crate) undoes: Option<(DeploymentId, Vec<String>)>,
 }
@@ -169,6 +171,9 @@ fn command(
     if !has_one || release.artifacts.is_empty() || app.release.as_ref() == Some(&release.id) {
         return Ok(None);
     }
+    if release.copy_of.is_some() && release.meta.contains_key(types::compose::META_SERVICE) {
+        return Ok(None);
+    }
     let brought = |one: &Deployment| one.new_release == release.id && one.took_effect();
     let has_run = deployments::of_app(controller, app)?.iter().any(brought);
     let command = ReleaseCommand { job: uuid_of(&format!("{id}/{COMMAND_TYPE}")), state: CommandState::Wanted };
@@ -203,7 +208,7 @@ fn plan(
         deploy_batch_size: batch_size(app, &rollout),
         deploy_timeout,
         rollout,
-        progress: Progress { scale: how.scale.clone(), ..Progress::default() },
+        progress: Progress { scale: how.scale.clone(), awaits: asked.awaits.map(str::to_owned), ..Progress::default() },
         error: None,
         created_by: asked.by.to_owned(),
         created_at: Some(now_text()),
@@ -238,4 +243,10 @@ pub(crate) fn turn_back(deployment: &mut Deployment, why: &str) {
     deployment.status = DeploymentStatus::RollingBack;
     deployment.progress.step_ms = 0;
     deployment.progress.begin("go back", os::clock::wall().unix_millis());
+}
+
+/// The change that rewrites the active deployment of an app. Its row is written too, so that the deployer reloads it.
+pub(crate) fn rewrite(deployment: &Deployment) -> Change {
+    let change = Change::new().with(|txn| ACTIVE_DEPLOYMENTS.put_in(txn, &[deployment.app.as_str()], &deployment.id));
+    deployments::tell(change, deployment)
 }

@@ -20,6 +20,7 @@ use crate::records::apps::{self, names, services};
 use crate::records::change::{By, Change};
 use crate::records::cluster::hosts;
 use crate::records::jobs::template::service_name;
+use crate::records::lookup::find_app_by_id;
 use crate::records::previews;
 use crate::records::state::Controller;
 
@@ -232,16 +233,26 @@ pub(crate) fn reset(controller: &Controller, by: By<'_>, app: &App, preview: &Pr
 
 /// Delete a preview with its data. Nothing goes to the trash.
 pub(crate) fn end(controller: &Controller, by: By<'_>, app: &App, reason: &str) -> Result<Deleted, ApiError> {
+    if let Some(group) = previews::group_of(app)
+        && find_app_by_id(&controller.store, group)?.is_some()
+    {
+        super::shared_volumes::check_unshared(controller, by, app, None)?;
+    }
+    end_with_services(controller, by, app, reason)
+}
+
+/// Only the services of one preview mount each other's volumes, and they all go.
+fn end_with_services(controller: &Controller, by: By<'_>, app: &App, reason: &str) -> Result<Deleted, ApiError> {
     // First, so that a crash in between leaves a preview that is ended again.
     for service in previews::services(&controller.store, &app.id)? {
-        match end(controller, by, &service, reason) {
+        match end_with_services(controller, by, &service, reason) {
             Err(error) if error.code != types::Code::NotFound => return Err(error),
             _ => {}
         }
     }
     let resources = trash::purge::resources_of(&controller.store, app)?;
     trash::purge::belongings(controller, by, &app.id)?;
-    let mut deleted = app_changes::remove(controller, by, app)?;
+    let mut deleted = app_changes::remove_after(controller, by, app, || Ok(()))?;
     // A loop has no caller who waits for the effect, and must not wait for a provider.
     if by.principal().is_some() {
         deleted.warnings = trash::purge::at_providers(controller, &resources);

@@ -48,7 +48,7 @@ pub(crate) fn deploy_env(
     check_size(controller, app, &release)?;
     let change = services::claim(&controller.store, Change::new(), app, services::of_release(app, &release))?;
     let id = DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id");
-    let asked = DeployRequest { how: &HowToDeploy::default(), by, made_from: None, undoes: None };
+    let asked = DeployRequest { how: &HowToDeploy::default(), by, made_from: None, awaits: None, undoes: None };
     deployments::begin(
         controller,
         releases::add(&controller.store, change, &release)?,

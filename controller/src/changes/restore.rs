@@ -88,6 +88,9 @@ pub(crate) fn object(controller: &Controller, caller: &Caller, object: &BackupOb
         BackupObject::Token(record) => target.token(record),
         BackupObject::Formation(formation) => target.formation(formation),
         BackupObject::Task { app, name, task } => target.task(app, name, task),
+        BackupObject::Revision { project, revision, file } => {
+            changes::projects::restore(controller, caller, project, revision, file).map(|()| Restored::default())
+        }
         BackupObject::Standby { app, volume, max_loss_s } => {
             changes::standbys::settings::restore(controller, caller, &target.owner(app)?, volume, *max_loss_s)
         }

@@ -21,6 +21,7 @@ use types::{ApiError, Code, Fault};
 
 use self::request::Request;
 use super::follow;
+use crate::changes;
 use crate::changes::deployments::queue;
 use crate::limits::COMMIT_TRIES_MAX;
 use crate::operations::compose::{self as operation, observe, status};
@@ -29,7 +30,8 @@ use crate::records::harms::{self, Finding};
 use crate::records::ids::new_id;
 use crate::records::lookup::deployment_under_way;
 use crate::records::state::Controller;
-use crate::records::{audit, inputs, permissions, routes};
+use crate::records::{audit, inputs, permissions, projects, routes};
+use types::project::{Revision, Stage};
 
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
@@ -49,7 +51,25 @@ const PAUSE_MS_MAX: u64 = 3_600_000;
 pub(crate) fn list(controller: &Controller, call: &Call) -> Result<Vec<ComposeStatus>, ApiError> {
     let mut cluster = observe::cluster(controller, call.param(0), None)?;
     cluster.members.retain(|_, member| call.by().grant.allows(Role::AppRead, &member.app));
-    status::of(controller, &cluster)
+    status::of(controller, &cluster, projects::latest(&controller.store, call.param(0), &cluster)?.as_ref())
+}
+
+/// `GET /compose/:project/revisions`. A caller sees the services whose apps it may read.
+pub(crate) fn revisions(controller: &Controller, call: &Call) -> Result<Vec<Revision>, ApiError> {
+    let mut cluster = observe::cluster(controller, call.param(0), None)?;
+    let count = cluster.members.len();
+    cluster.members.retain(|_, member| call.by().grant.allows(Role::AppRead, &member.app));
+    if projects::of(&controller.store, call.param(0), &cluster)?.is_none() {
+        return Ok(Vec::new());
+    }
+    let mut all = projects::revisions(&controller.store, call.param(0))?;
+    all.reverse();
+    if cluster.members.len() < count {
+        for revision in &mut all {
+            revision.services.retain(|_, service| cluster.members.values().any(|member| member.app.id == service.app));
+        }
+    }
+    Ok(all)
 }
 
 /// `POST /compose/:project/plan`
@@ -80,7 +100,7 @@ pub(crate) fn export(controller: &Controller, call: &Call) -> Result<ComposeExpo
     }
     if cluster.services().next().is_none() {
         let error = Fault::AppNotFound.error(format!("no app belongs to the Compose project {name:.100}"));
-        return Err(error.hint("name the apps: slipway compose export APP... --project-name NAME"));
+        return Err(error.hint("name the apps: slipway project export APP... --project-name NAME"));
     }
     for (_, member) in cluster.services() {
         audit::note(controller, call, Some(&member.app.id), "export of its settings and variables".to_owned());
@@ -137,11 +157,16 @@ fn repeated(controller: &Controller, call: &Call) -> Result<Option<String>, ApiE
 /// Returns the id of the run to follow, unless there is nothing to do.
 fn begin_up(controller: &Controller, call: &Call, project: &ComposeProject) -> Result<Option<String>, ApiError> {
     let id = new_id(call.query("id").unwrap_or_default())?;
-    let Request { project, plan, author, findings, .. } = &Request::read(controller, call, project)?;
+    let Request { project, plan, cluster, author, findings, .. } = &Request::read(controller, call, project)?;
+    compose::check_consent(project, plan)?;
     let caller = &decided(controller, call, author, findings.clone())?;
     let input = match COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.filter(|row| row.value.ended_ms.is_none())
     {
-        None if matches!(plan.next(&[].into()), Next::Done) => return Ok(None),
+        None if matches!(plan.next(&[].into()), Next::Done)
+            && changes::projects::draft(controller, call.param(0), (project, plan), cluster)?.is_none() =>
+        {
+            return Ok(None);
+        }
         Some(Row { value: ComposeRun { work: ComposeWork::Up(up), failure: None, .. }, .. })
             if inputs::get(controller, &up.input, 0).as_ref() == Ok(project) =>
         {
@@ -211,8 +236,15 @@ fn successor(caller: &Caller, id: &str, work: &ComposeWork, old: Option<&Compose
     let mut is_same = false;
     if let (ComposeWork::Up(before), ComposeWork::Up(new)) = (&old.work, &mut run.work) {
         is_same = before.input == new.input;
-        // The services that an unfinished run was replacing come back if this one fails.
-        new.replaced.extend(before.replaced.clone().into_iter().filter(|_| old.ended_ms.is_none()));
+        // A failure of this run undoes the switch of an unfinished one too.
+        let has_paused = (!before.images.is_empty() || before.files.is_some())
+            && old.ended_ms.is_some_and(|end| os::clock::wall().unix_millis() < end + PAUSE_MS_MAX);
+        if !before.baseline.is_empty() && (old.ended_ms.is_none() || has_paused) {
+            new.stage = Stage::Switching;
+            new.baseline.clone_from(&before.baseline);
+            new.replaced.clone_from(&before.replaced);
+            new.switched.clone_from(&before.switched);
+        }
     }
     let earlier = old.earlier.iter().cloned().chain([(old.id.clone(), true)]).map(|(id, same)| (id, same && is_same));
     let earlier = earlier.skip((old.earlier.len() + 1).saturating_sub(EARLIER_MAX)).collect();
@@ -254,8 +286,8 @@ fn await_end(
     follow::until(controller, || {
         let run = COMPOSE_RUNS.get(&controller.store, &[call.param(0)])?.map(|row| row.value);
         let Some(run) = run.filter(|run| run.id == id || run.earlier.contains(&(id.to_owned(), true))) else {
-            let text = format!("another `compose` command has taken over project {}", call.param(0));
-            return Err(ApiError::new(Code::Conflict, text).hint("`slipway compose ps` shows the result"));
+            let text = format!("another `project` command has taken over project {}", call.param(0));
+            return Err(ApiError::new(Code::Conflict, text).hint("`slipway project ps` shows the result"));
         };
         let is_over = !report(&run)? || run.ended_ms.is_some();
         let outcome = run.failure.map_or(Ok(run.work), |error| Err(ApiError { retryable: false, ..error }));

@@ -1,7 +1,6 @@
 //! Endpoints that create, list, pause, resume and abort deployments.
 
 use api::controller::{AbortDeployment, NewDeployment};
-use api::objects::ACTIVE_DEPLOYMENTS;
 use rpc_server::serve::Call;
 use types::access::Role;
 use types::app::{Deployment, DeploymentStatus};
@@ -59,13 +58,10 @@ fn change(
         if after == before {
             return Ok((Change::new(), after));
         }
-        let app = after.app.clone();
-        let change = match before.progress.queued {
-            true => queue::leave(controller, Change::new(), &before)?,
-            // Rewritten so that watchers of the active deployments reload this one.
-            false => Change::new().with(|txn| ACTIVE_DEPLOYMENTS.put_in(txn, &[app.as_str()], &after.id)),
-        };
-        Ok((deployments::tell(change, &after), after))
+        if before.progress.queued {
+            return Ok((deployments::tell(queue::leave(controller, Change::new(), &before)?, &after), after));
+        }
+        Ok((changes::deployments::rewrite(&after), after))
     })?;
     Ok(deployment)
 }

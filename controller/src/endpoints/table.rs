@@ -115,6 +115,7 @@ fn with_compose(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::DECLARED_SET, |c, call, body| {
             crate::operations::compose::declared::apply(c, &Caller::of(call), call.param(0), body)
         })
+        .on(&endpoints::COMPOSE_REVISIONS, |c, call, ()| compose::revisions(c, call))
         .on(&endpoints::COMPOSE_EXPORT, |c, call, ()| compose::export(c, call))
         .on(&endpoints::COMPOSE_PLAN, |c, call, body| compose::plan(c, call, &body))
         .lines(&endpoints::COMPOSE_UP, |c, call, body, out| compose::up(c, call, &body, out))

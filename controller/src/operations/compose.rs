@@ -4,6 +4,7 @@
 //! written is not taken twice.
 
 pub(crate) mod accounts;
+mod commands;
 mod copy;
 pub(crate) mod declared;
 mod down;
@@ -12,10 +13,12 @@ pub(crate) mod harms;
 mod homes;
 pub(crate) mod items;
 pub(crate) mod observe;
+mod outcome;
 mod progress;
-mod secrets;
+pub(super) mod secrets;
 pub(crate) mod status;
 mod up;
+mod wait;
 
 use std::time::Duration;
 
@@ -117,18 +120,14 @@ impl Operation for Compose {
         let row = project.map(|name| COMPOSE_RUNS.get(&controller.store, &[name])).transpose()?.flatten();
         let describe = |row: Row<ComposeRun>| {
             let run = &row.value;
-            // A service that has stopped for its successor needs the run to finish.
-            let (verb, can_cancel) = match &run.work {
-                ComposeWork::Up(up) => ("up", run.failure.is_none() && !up.has_handed_over),
-                ComposeWork::Down(_) => ("down", run.failure.is_none()),
-            };
+            let verb = if matches!(run.work, ComposeWork::Up(_)) { "up" } else { "down" };
             let undoing = if run.failure.is_some() { ": undoing it" } else { "" };
             let listed = Listed {
                 id: run.id.clone(),
                 summary: format!("compose {verb} of project {}{undoing}", row.id),
                 created_by: run.author.name.clone(),
                 deadline: run.wait.as_ref().map(|(_, ms)| WallTime::from_unix_millis(*ms).to_string()),
-                can_cancel,
+                can_cancel: run.failure.is_none(),
                 ..Listed::default()
             };
             (row, listed)
@@ -136,12 +135,17 @@ impl Operation for Compose {
         Ok(row.filter(|row| row.value.ended_ms.is_none()).map(describe).into_iter().collect())
     }
 
-    /// The run takes no further step, except to bring back a service that it has replaced. Deployments that it has started continue.
+    /// A deployment that is switching its services is undone. Any other run takes no further step.
     fn cancel(_: &Controller, row: &Row<ComposeRun>, cause: ApiError) -> Result<Change, ApiError> {
         let mut run = row.value.clone();
         let mut work = run.work.clone();
         let mut progress = Progress(&mut run);
-        let cause = cause.hint("the steps so far remain; the same command finishes the rest");
+        let is_undone = matches!(&work, ComposeWork::Up(up) if !up.baseline.is_empty());
+        let cause = cause.hint(if is_undone {
+            "the same command deploys it again"
+        } else {
+            "the steps so far remain; the same command finishes the rest"
+        });
         let mut txn = Txn::new().if_unchanged(&COMPOSE_RUNS.key(&[&row.id]), row.revision);
         if let ComposeWork::Up(up) = &mut work {
             up::fail(up, &mut progress, cause);

@@ -1,4 +1,4 @@
-//! Plans, refusals and messages of `slipway compose`. What services find in their containers is tested on a cluster.
+//! Plans, refusals and messages of `slipway project`. What services find in their containers is tested on a cluster.
 
 use serde_json::json;
 use testkit::wait_until;
@@ -86,7 +86,7 @@ fn changed_file_deploys_only_the_services_that_differ() {
     let (cluster, cli) = shop();
     let world = &cluster.world;
     // The run continues without its client, and the next one joins it.
-    cli.sh(r#"mkfifo out; slipway compose up 2> out & grep -m1 "db: deploying" out; kill $! || true"#).ok();
+    cli.sh(r#"mkfifo out; slipway project up 2> out & grep -m1 "db: deploying" out; kill $! || true"#).ok();
     has(&cli.ok("compose up"), &["http://shop-web.", "tcp://shop-web.", ":3222 -> 22", "completed", "2/2"]);
     assert_eq!(cli.json("route -a shop-db"), json!([]));
     let all_jobs = || ["shop-web", "shop-db", "shop-api"].map(|app| jobs(world, app));

@@ -83,7 +83,7 @@ fn round_trip(seed: u64) {
         other.write(file, std::fs::read(cli.dir.join(file)).unwrap_or_default());
     }
     other.ok("compose up");
-    let again = other.sh(&format!("rm compose.yaml .env; slipway compose export -p shop >&2; {FILES}"));
+    let again = other.sh(&format!("rm compose.yaml .env; slipway project export -p shop >&2; {FILES}"));
     assert_eq!(again.ok(), exported, "seed {seed}");
     for one in [cli, other] {
         one.ok("compose down --volumes --yes");

@@ -49,7 +49,7 @@ fn project_file_has_secrets_references_drift_and_environments() {
     cli.write("compose.yaml", SHOP);
     has(&cli.ok("compose up --dry-run"), &["MAIL: a dry run does not run its command"]);
     has(&cli.fails("compose up"), &["STRIPE", "slipway env set"]);
-    has(&cli.ok("env set STRIPE=stripe-secret --app shop"), &["`slipway compose up`"]);
+    has(&cli.ok("env set STRIPE=stripe-secret --app shop"), &["`slipway project up`"]);
     let output = cli.ok("compose up");
     let session = variable("shop-web", "SESSION");
     assert!(session.len() == 24 && !output.contains(&session) && !output.contains("stripe-secret"), "{session}");

@@ -382,7 +382,7 @@ fn after_a_failed_first_run_only_the_failed_service_has_changes() {
     db.environment.clear();
     project.services.insert("db".into(), db);
     project.services.get_mut("job").unwrap().depends_on.insert("db".into(), ComposeDependency::default());
-    assert!(refusal(up(&world.client, "two", &project)).advice().contains("the other services are deployed"));
+    assert!(refusal(up(&world.client, "two", &project)).advice().contains("these services are deployed: db"));
     let plan = world.client.call(&endpoints::COMPOSE_PLAN, &["two"], &project).unwrap();
     let actions = Vec::from_iter(plan.services.iter().map(|one| one.action));
     assert_eq!(actions, [ComposeAction::Unchanged, ComposeAction::Deploy]);

@@ -12,6 +12,7 @@ mod cli_errors;
 mod cli_export;
 mod cli_input;
 mod cli_projects;
+mod cli_revisions;
 mod cli_roles;
 mod compose;
 mod compose_access;

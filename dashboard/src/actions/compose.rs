@@ -17,6 +17,8 @@ use super::create::pull;
 use crate::core::form::Form;
 use crate::reply::{Outcome, Progress};
 use crate::request::{Request, optional};
+use types::compose::{ComposeProject, META_PROJECT};
+use types::project::Reuse;
 
 const DIRECTORY: &str = "/project";
 
@@ -49,7 +51,7 @@ fn convert(source: &Memory, project: &Project) -> Result<client::Request, ApiErr
         local.extend(keys.map(|key| project.finding(&format!("services.{name}.{key}"), NEEDS_FILES).to_string()));
     }
     if !local.is_empty() {
-        let hint = "use images and named volumes, or run `slipway compose up` in the project's directory";
+        let hint = "use images and named volumes, or run `slipway project up` in the project's directory";
         return Err(ApiError::new(Code::Validation, local.join("\n")).hint(hint));
     }
     client::Request::new(source, project, &Flags::default())
@@ -129,7 +131,7 @@ pub(super) fn up(request: &Request<'_>, form: &Form, progress: &mut Progress<'_,
         optional(request.api.call_query(&endpoints::CONNECTION, &[name], crate::request::NO_VALUES, &()))?.is_some();
     if is_connected || known.iter().any(|service| service.state != "not deployed") {
         let error = ApiError::new(Code::Conflict, format!("the project {name} exists already"));
-        return Err(error.hint("choose another name, or update it with `slipway compose up`"));
+        return Err(error.hint("choose another name, or update it with `slipway project up`"));
     }
     let supplier = &Browser { request, progress: progress.into() };
     let mut deployment = Deployment { supplier, name, project: &project, request: body };
@@ -143,11 +145,30 @@ pub(super) fn up(request: &Request<'_>, form: &Form, progress: &mut Progress<'_,
     ))
 }
 
+pub(super) fn roll_back(request: &Request<'_>, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {
+    let number = request.param(1).parse().map_err(|_| ApiError::not_found("revision", request.param(1)))?;
+    reuse(request, progress, Reuse::Rollback(number), &format!("Rolled back to revision {number}"))
+}
+
+pub(super) fn apply_variables(request: &Request<'_>, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {
+    reuse(request, progress, Reuse::Variables, "Deployed the services")
+}
+
+/// Deploys a stored revision of the project of the app in the path.
+fn reuse(request: &Request<'_>, progress: &mut Progress<'_, '_>, how: Reuse, done: &str) -> Result<Outcome, ApiError> {
+    let app = request.api.call(&endpoints::APP, &[request.param(0)], &())?;
+    let project = app.meta.get(META_PROJECT).ok_or_else(|| ApiError::not_found("project of app", app.name.as_str()))?;
+    let body = ComposeProject { reuses: Some(how), ..ComposeProject::default() };
+    let plan = request.api.call(&endpoints::COMPOSE_PLAN, &[project], &body)?;
+    client::reuse(&Browser { request, progress: progress.into() }, &body, &plan)?;
+    Ok(Outcome::Go(done.to_owned(), format!("/apps/{}/project", app.name)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(service: &str) -> Result<types::compose::ComposeProject, ApiError> {
+    fn read(service: &str) -> Result<ComposeProject, ApiError> {
         let file = format!("services:\n  web: {{{service}}}\nvolumes: {{data: {{}}}}\n");
         Ok(load("shop", &file, "TAG=7")?.1.project)
     }

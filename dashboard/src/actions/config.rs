@@ -54,7 +54,14 @@ fn edited(request: &Request<'_>, form: &Form) -> Result<(NewRelease, Vec<String>
     let mut new = next_release(request, request.param(0), &format!("set {}", names.join(", ")))?;
     let app = request.api.call(&endpoints::APP, &[request.param(0)], &())?;
     let mut notes = Vec::from_iter(left_out.into_iter().chain(next_release::managed_warnings(&names, &resources)));
-    notes.extend(next_release::project_note(&app, &new.meta, &names));
+    if types::compose::home_of(&app).is_some() {
+        notes.push(
+            "The services get the change with \"Apply and deploy\" on the page Project, or with the next deployment."
+                .to_owned(),
+        );
+    } else {
+        notes.extend(next_release::project_note(&app, &new.meta, &names));
+    }
     let settings = names.iter().filter(|name| types::stack::is_build_setting(name));
     notes.extend(
         settings

@@ -1,12 +1,18 @@
-//! The page of an app's Compose project: its services, environments and previews.
+//! The page of an app's Compose project: its services, revisions, pending changes, environments and previews.
 
 use api::controller as endpoints;
 use serde_json::{Value, json};
 use types::ApiError;
-use types::compose::{HOME, META_ENVIRONMENT, META_PROJECT, META_SERVICE, base_name};
+use types::compose::{
+    ComposeAction, ComposeChange, ComposeProject, HOME, META_ENVIRONMENT, META_PROJECT, META_SERVICE, base_name,
+};
+use types::project::{Reuse, Revision};
 
 use super::app::items;
 use crate::request::{Request, optional};
+
+/// The revisions on the page.
+const REVISIONS_SHOWN: usize = 20;
 
 pub(super) fn load(request: &Request<'_>) -> Result<Value, ApiError> {
     let app = request.api.call(&endpoints::APP, &[request.param(0)], &())?;
@@ -35,7 +41,13 @@ pub(super) fn load(request: &Request<'_>) -> Result<Value, ApiError> {
     });
     environments.dedup_by(|one, other| one.project == other.project);
     environments.sort_by(|one, other| one.project.cmp(&other.project));
+    let revisions = optional(request.api.call(&endpoints::COMPOSE_REVISIONS, &[name], &()))?.unwrap_or_default();
+    // A plan would wake a preview, and would start a project that was taken down.
+    let has_plan =
+        !revisions.is_empty() && app.preview.is_none() && services.iter().any(|service| service["desired"] != 0);
     Ok(json!({
+        "revisions": rows(&revisions),
+        "pending": if has_plan { pending(request, name) } else { Vec::new() },
         "project": name,
         "is_home": app.meta.get(META_SERVICE).is_some_and(|service| service == HOME),
         "services": services,
@@ -43,4 +55,25 @@ pub(super) fn load(request: &Request<'_>) -> Result<Value, ApiError> {
         "previews": previews.transpose()?.unwrap_or_default()["previews"],
         "environments": environments,
     }))
+}
+
+fn rows(revisions: &[Revision]) -> Vec<Value> {
+    let row = |(index, revision): (usize, &Revision)| {
+        let mut row = json!(revision);
+        row["changed"] = json!(revision.changed(revisions.get(index + 1)));
+        row["commit_id"] = json!(revision.commit.get(appspec::next_release::META_COMMIT));
+        row
+    };
+    revisions.iter().enumerate().take(REVISIONS_SHOWN).map(row).collect()
+}
+
+/// The services that the stored file and the present variables would deploy. A user who may not deploy sees none.
+fn pending(request: &Request<'_>, project: &str) -> Vec<ComposeChange> {
+    if request.user.grant.role < types::access::Role::AppDeploy {
+        return Vec::new();
+    }
+    let body = ComposeProject { reuses: Some(Reuse::Variables), ..ComposeProject::default() };
+    let mut services = request.api.call(&endpoints::COMPOSE_PLAN, &[project], &body).unwrap_or_default().services;
+    services.retain(|change| change.action == ComposeAction::Deploy);
+    services
 }

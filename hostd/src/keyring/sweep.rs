@@ -122,6 +122,9 @@ pub(super) fn sweep(store: &StoreClient, ring: &Keyring, seals: &str, mode: Mode
     sweep.rows(&api::objects::GITHUB_APP, |sweep, record| {
         record.secrets().for_each(|text| sweep.text(api::controller::GithubAppRecord::OWNER, text));
     })?;
+    sweep.rows(&api::objects::REVISION_FILES, |sweep, part| {
+        sweep.text(api::objects::REVISION_FILES_OWNER, &mut part.0.0);
+    })?;
     sweep.rows(&api::dashboard::OIDC, |sweep, record| {
         sweep.text(api::dashboard::OIDC_OWNER, &mut record.settings.client_secret.0);
     })?;

@@ -29,6 +29,7 @@ mod audience;
 pub(crate) mod backups;
 pub(crate) mod bodies;
 pub(crate) mod builds;
+mod capabilities;
 mod changes;
 pub(crate) mod connections;
 pub(crate) mod datastores;
@@ -70,6 +71,7 @@ pub use builds::{
     Account, Build, BuildCache, BuildEvent, BuildResult, BuildStatus, BuiltTree, CachedStep, Content, NewBuild,
     NewStep, Repository, Stack,
 };
+pub use capabilities::Capability;
 pub use changes::{Changes, Difference, NewPlan, Plan, PlanStep, Variable};
 pub use connections::{
     Approval, Baseline, BotPolicy, Connection, ConnectionChange, ConnectionRecord, ConnectionSettings, ConnectionState,
@@ -184,6 +186,8 @@ endpoints! {
     /// separated by commas.
     COMPOSE_EXPORT: get "/compose/:project/export" ["apps"], Needs::Some(Role::AppDeploy), () => ComposeExport,
         reveals("all variables", "exported the settings and variables of {app}");
+    /// List the revisions of a project, newest first. The first is the one that runs.
+    COMPOSE_REVISIONS: get "/compose/:project/revisions", Needs::Some(Role::AppRead), () => Vec<types::project::Revision>, READS;
     /// Apply the tasks and job counts that `app.json` or an import declares for an app. Returns the parts that failed.
     DECLARED_SET: put "/apps/:app/declared", Needs::App(Role::AppDeploy), Declared => Vec<String>,
         changes("applied the declared tasks and job counts of {app}");

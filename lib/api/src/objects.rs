@@ -108,6 +108,14 @@ pub const RESOURCES: Table<Resource> = Table::new("objects/resources/").indexed(
 pub const IMPORTS: Table<crate::controller::imports::ImportRecord> = Table::new("objects/imports/");
 /// The latest run of each Compose project, by the project's name.
 pub const COMPOSE_RUNS: Table<crate::controller::runs::ComposeRun> = Table::new("objects/compose-runs/");
+/// Projects, by name.
+pub const PROJECTS: Table<types::project::Project> = Table::new("objects/projects/");
+/// The revisions of projects, by the project's name and zero-padded number.
+pub const REVISIONS: Table<types::project::Revision> = Table::new("objects/project-revisions/");
+/// The resolved file of each revision, by the same keys and the number of the part. It is sealed for [`REVISION_FILES_OWNER`].
+pub const REVISION_FILES: Table<crate::controller::runs::InputPart> = Table::new("objects/project-files/");
+/// The owner of those parts for the keyring.
+pub const REVISION_FILES_OWNER: &str = "project-files";
 /// The operation of the restore that began last: one row, [`LATEST`].
 pub const RESTORE_RUNS: Table<crate::controller::runs::RestoreRun> = Table::new("objects/restore-runs/");
 /// The inputs of open operations, by id, number of the item and number of the part.

@@ -10,9 +10,12 @@ use serde::{Deserialize, Serialize};
 use crate::id::{AppId, AppName, HostId, JobId, ProcessType, ReleaseId};
 use crate::job::{DownReason, JobSpec};
 
-/// The newest format of store rows that this version reads. Format 2 lets releases share their unchanged values, and
-/// format 3 is [`VISITORS_FORMAT`].
-pub const STORE_FORMAT: u32 = 3;
+/// The newest format of store rows that this version reads. Format 2 lets releases share their unchanged values,
+/// format 3 is [`VISITORS_FORMAT`], and format 4 [`REVISIONS_FORMAT`].
+pub const STORE_FORMAT: u32 = 4;
+
+/// The first format with the revisions of projects.
+pub const REVISIONS_FORMAT: u32 = 4;
 
 /// The first format with the visitors of apps, lists of addresses, trusted proxies, and operations that attach and detach.
 pub const VISITORS_FORMAT: u32 = 3;

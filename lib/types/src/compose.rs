@@ -1,7 +1,7 @@
 //! Compose projects: the request that deploys one, its plan, and the metadata that ties its apps together.
 //!
-//! A project has no record of its own. It consists of the apps whose metadata names it: one for each service, and the project's own
-//! app if it has secrets, a repository or previews.
+//! A project's apps are those whose metadata names it: one for each service, and the project's own app if it has secrets, a repository
+//! or previews. Its history is in [`crate::project`].
 
 mod settings;
 
@@ -16,6 +16,7 @@ pub use self::settings::*;
 use crate::app::{App, ImageHealthcheck, Map, Stopping};
 use crate::id::{AppName, ArtifactId, Digest, HostId, ReleaseId};
 use crate::job::Resources;
+use crate::project::Reuse;
 
 /// The names of a Compose file, in the order of preference.
 pub const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
@@ -127,6 +128,18 @@ pub struct ComposeProject {
     /// The id of a plan. The request is refused if it would have another.
     #[serde(skip_serializing_if = "is_default")]
     pub expects: Option<String>,
+    /// Whether a service may move from its data to a new, empty volume or datastore. `deletes_data` allows that too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub starts_empty: bool,
+    /// Whether the services that are deployed stay so when another fails. Otherwise they return to their previous releases.
+    #[serde(skip_serializing_if = "is_default")]
+    pub keeps_partial: bool,
+    /// The variables that each service would have in a preview, before references are replaced. The scrub command gets them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub preview_environments: BTreeMap<String, Map>,
+    /// A stored revision that takes the place of all other fields but `expects`, so that nothing is built.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reuses: Option<Reuse>,
 }
 
 /// One service of a Compose project.
@@ -303,6 +316,7 @@ pub struct ComposePlan {
 
 /// The change to one service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent fields of the API")]
 pub struct ComposeChange {
     /// The service's name.
     pub service: String,
@@ -328,6 +342,38 @@ pub struct ComposeChange {
     /// The ways in which the service becomes less private.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exposes: Vec<String>,
+    /// Those of `notes` that hold until somebody acts, also while the service is unchanged.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub reminders: Vec<String>,
+    /// The data that it leaves for an empty volume or datastore. That needs `starts_empty`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub abandons: Vec<AbandonedData>,
+    /// Whether its managed resource gets a copy of its data.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub gets_copy: bool,
+    /// Whether it keeps the release to which it was rolled back, because its files and settings have not changed since.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_held: bool,
+    /// Whether the files do not define it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_dropped: bool,
+}
+
+impl ComposeChange {
+    /// Add a note that holds until somebody acts.
+    pub fn remind(&mut self, note: String) {
+        self.notes.push(note.clone());
+        self.reminders.push(note);
+    }
+}
+
+/// Data that a service would stop using.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AbandonedData {
+    /// The move, for people.
+    pub description: String,
+    /// The line of the file, or the command, that keeps the data in use.
+    pub remedy: String,
 }
 
 /// The kind of a service's change.
@@ -420,6 +466,12 @@ pub struct ComposeStatus {
     /// The public addresses: URLs, and `tcp://HOST:PORT` for TCP routes.
     #[serde(default)]
     pub addresses: Vec<ComposeAddress>,
+    /// The number of the latest revision, if the service runs its release of that.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub revision: Option<u64>,
+    /// Whether it was rolled back, and stays so until its files or settings change.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_held: bool,
 }
 
 /// A public address of a service.

@@ -28,6 +28,7 @@ pub mod operation;
 pub mod preview;
 pub mod process;
 pub mod procfile;
+pub mod project;
 pub mod provider;
 pub mod ranges;
 pub mod resource_operation;

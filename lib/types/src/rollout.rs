@@ -187,6 +187,9 @@ pub struct Progress {
     /// The deployment that this one undoes, because its release crashed soon afterwards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undoes: Option<DeploymentId>,
+    /// The id of the project's deployment that this one is part of, if it pauses after its release command until that resumes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaits: Option<String>,
     /// Human-readable warnings and choices, such as directories whose data is not persistent. A note may have several lines.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,

@@ -117,7 +117,10 @@ fn every_released_command_flag_route_field_and_code_is_still_there() {
         }
     }
     assert!(missing.is_empty(), "released, and gone:\n{}", missing.join("\n"));
-    for path in command_paths(&root, "slipway").iter().filter(|path| !released.contains_key(path.as_str())) {
+    let is_released = |path: &String| {
+        released.contains_key(path.as_str()) || released.contains_key(path.replacen(" project", " compose", 1).as_str())
+    };
+    for path in command_paths(&root, "slipway").iter().filter(|path| !is_released(path)) {
         let is_strict = cli::support::consent::is_strict(path.trim_start_matches("slipway "));
         assert!(is_strict, "`{path}` is new, so it must require --yes without a terminal");
     }

@@ -143,7 +143,7 @@ pub enum Step {
     ComposeStart,
     /// Deploy the Compose project, or take it down and deploy it again at once.
     ComposeUp,
-    /// Deploy another environment of the Compose project, promote its code, and delete it.
+    /// Deploy another environment of the Compose project, change and roll it back, promote its code, and delete it.
     ComposePromote,
     /// Kill the job of the Compose project.
     KillWriter,
@@ -512,12 +512,19 @@ impl Move {
                 global(&format!("import -f ../app.tar --name {name}")),
             ],
             Purge(_) => vec![global(&format!("trash purge {name} --yes"))],
-            ComposeDown => vec![global("compose down")],
-            ComposeUp if state.project == Some(true) => vec![global("compose down"), global("compose up")],
-            ComposeUp | ComposeStart => vec![global("compose up")],
-            ComposePromote => ["compose up", "compose promote --yes", "compose down --volumes --yes"]
-                .map(|words| global(&format!("{words} --environment staging")))
-                .into(),
+            ComposeDown => vec![global("project down")],
+            ComposeUp if state.project == Some(true) => vec![global("project down"), global("project up")],
+            ComposeUp | ComposeStart => vec![global("project up")],
+            ComposePromote => [
+                "project up --environment staging",
+                "env set TONE=loud --app project-staging",
+                "project rollback --environment staging",
+                "project releases --environment staging",
+                "project promote --yes --environment staging",
+                "project down --volumes --yes --environment staging",
+            ]
+            .map(global)
+            .into(),
             KillWriter => vec![global("kill JOB --app project-writer")],
             Drain(host) => ["drain", "undrain"].map(|verb| global(&format!("host {verb} HOST{host}"))).into(),
             ToggleHost(_) if state.is_host_away => vec![Action::PowerOn],

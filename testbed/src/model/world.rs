@@ -66,6 +66,8 @@ pub struct World {
     spellings: &'static [(&'static str, &'static str)],
     /// Whether that binary has `route visitors`.
     has_guards: bool,
+    /// Whether it has `project`, with revisions. Earlier ones have `compose`.
+    has_revisions: bool,
     _backups: TempDir,
 }
 
@@ -105,6 +107,7 @@ impl World {
         let is_old = !host.slipway(&["pg", "restore", "--help"]).ok().contains("--at");
         World {
             has_guards: host.slipway(&["route", "visitors", "--help"]).code == 0,
+            has_revisions: host.slipway(&["project", "rollback", "--help"]).code == 0,
             hosts,
             terminal,
             away: None,
@@ -151,7 +154,9 @@ impl World {
         let mut state = State::default();
         let mut played = Vec::new();
         let mut run = |world: &mut World, one: Move, state: &mut State| {
-            if !world.has_guards && matches!(one.step, Step::ToggleGuard(..) | Step::ToggleProjectLogin) {
+            if !world.has_guards && matches!(one.step, Step::ToggleGuard(..) | Step::ToggleProjectLogin)
+                || !world.has_revisions && one.step == Step::ComposePromote
+            {
                 return Ok(());
             }
             let Some(after) = state.expect(&one) else { return Ok(()) };
@@ -250,6 +255,10 @@ impl World {
                 // Only a cluster-admin can manage a resource that has no app.
                 let one = if words.starts_with("resource attach") { Move { caller: Caller::Root, ..one } } else { one };
                 let words = self.spellings.iter().fold(words.clone(), |words, (new, old)| words.replace(new, old));
+                let words = match words.strip_prefix("project ") {
+                    Some(rest) if !self.has_revisions => format!("compose {rest}"),
+                    _ => words,
+                };
                 let words =
                     Vec::from_iter(words.split(' ').map(|word| self.words.get(word).map_or(word, String::as_str)));
                 return Ok(Some(self.terminal.slipway(self.host(), one, &words, limit)));

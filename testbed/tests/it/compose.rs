@@ -235,7 +235,7 @@ fn cluster_compose_builds_images_and_replaces_a_service_with_a_managed_resource(
     );
     has(&laptop.said("log --app wiki-cache"), &["has no program redis-cli"]);
     let said = laptop.sh("slipway compose up --managed cache --no-copy").failed();
-    has(&said, &["starts empty", "going back to its image", "--managed was undone: cache runs its image again"]);
+    has(&said, &["starts empty", "cache: going back to v1", "--managed was undone: cache runs its image again"]);
     assert_eq!(laptop.inside("wiki-web", "wget -qO- http://cache:6379").ok(), "start\n".repeat(3));
     assert_eq!(laptop.said("compose up --dry-run").matches("unchanged ").count(), 2);
     drop(laptop);

@@ -251,3 +251,117 @@ fn cluster_ready_made_app_is_pinned_and_closed_to_strangers() {
     assert_eq!(laptop.sh(&login).ok(), "hello\n");
     assert_eq!(variable(laptop, "notes-web", "KEY").len(), 32);
 }
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_managed_database_stays_in_use_through_a_rename_an_undelete_and_a_rollback() {
+    let host = &single_host();
+    host.load_layers(&["postgresql-18"]);
+    images::import(host, "box:1", &[images::busybox()], &json!({}));
+    let laptop = &Laptop::new(host, "shop", "app-admin");
+    let write = |name: &str, version: u32, more: &str| {
+        let file = format!(
+            "name: shop\nservices:\n  api: {{image: 'box:1', command: httpd -f -p 80 -h /www, ports: [80], stop_grace_period: 0s, \
+             depends_on: [{name}], environment: {{DATABASE_URL: 'postgres://postgres:x@{name}/shop'}}}}\n  \
+             {name}: {{image: 'postgres:{version}', environment: {{POSTGRES_PASSWORD: x, POSTGRES_DB: shop}}, x-slipway: {{managed: true{more}}}}}"
+        );
+        laptop.write("compose.yaml", file);
+    };
+    let refusal = || laptop.sh("slipway project up --remove-orphans").failed();
+    let has_table = || laptop.sh("slipway pg psql --app shop-api -- -c 'select from t'").code == 0;
+    write("db", 18, "");
+    laptop.said("project up");
+    let _ = laptop.sh("slipway pg psql --app shop-db -- -c 'create table t ()'").ok();
+    write("db", 17, "");
+    has(&refusal(), &["runs PostgreSQL 18, and the file has 17"]);
+
+    write("db", 18, "");
+    laptop.said("delete shop-db --yes");
+    has(&refusal(), &["slipway undelete shop-db"]);
+    laptop.said("undelete shop-db");
+    laptop.said("project up --dry-run --exit-code");
+
+    write("postgres", 18, "");
+    has(&refusal(), &["would use the empty database of postgres", "x-slipway: {app: shop-db}"]);
+    write("postgres", 18, ", app: shop-db");
+    laptop.said("project up --remove-orphans");
+    assert!(has_table());
+
+    write("third", 18, "");
+    laptop.said("project up --remove-orphans --start-empty");
+    has(&laptop.said("project up --remove-orphans --dry-run"), &["dropped shop-db"]);
+    assert!(!has_table());
+    laptop.said("project rollback --yes");
+    assert!(has_table());
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_preview_ends_although_its_services_share_volumes() {
+    let host = &single_host();
+    images::import(host, "box:1", &[images::busybox()], &json!({}));
+    let service = |name: &str| {
+        format!(
+            "  {name}: {{image: 'box:1', command: sh -c 'echo from {name}; httpd -f -p 80', ports: [80], stop_grace_period: 0s, volumes: ['in:/in', 'out:/out']}}\n"
+        )
+    };
+    let services = ["api", "mailer", "thumbs", "worker"].map(service).concat();
+    let file =
+        format!("x-slipway: {{previews: {{fork: true}}}}\nvolumes: {{in: {{}}, out: {{}}}}\nservices:\n{services}");
+    let app = App::from_files(host, "stack", &[("compose.yaml", &file)]);
+    let key = host.path("home/.ssh/id_ed25519.pub");
+    let _ = host.slipway(&["key", "add", key.to_str().unwrap(), "--role", "app-admin"]).ok();
+    has(&app.deploy(&[]), &["revision 1 runs"]);
+    has(&host.slipway(&["log", "--app", "stack"]).ok(), &["api/", "from api", "from worker"]);
+    let inventory = Inventory::of(host);
+    for branch in ["one", "two", "three"] {
+        push_branch(host, &app, branch, &[("NOTES.md", branch)]);
+        let ids = inventory.newer_apps(host);
+        let _ = app.git(&["push", "slipway", "--delete", branch]).ok();
+        inventory.wait_until_restored(host, &ids);
+    }
+}
+
+const SCRUBBED: &str = r#"
+x-slipway:
+  variables: {KEY: {generate: hex}}
+  previews: {fork: true, idle_s: 30, service: web, scrub: 'env > /uploads/env; rm -f $$UPLOAD_DIR/*.pdf'}
+services:
+  api: {image: 'box:1', command: sh -c 'sleep 4; exec httpd -f -p 80 -h /www', ports: [80], stop_grace_period: 0s}
+  web:
+    image: box:1
+    command: httpd -f -p 80 -h /uploads
+    environment: {UPLOAD_DIR: /uploads, KEY: "${KEY}", LIVE: "${LIVE:-none}"}
+    ports: [80]
+    depends_on: [api]
+    volumes: [uploads:/uploads]
+    stop_grace_period: 0s
+volumes: {uploads: {}}
+"#;
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_preview_is_scrubbed_with_its_variables_and_wakes_in_the_order_of_its_dependencies() {
+    let host = &single_host();
+    images::import(host, "box:1", &[images::busybox()], &json!({}));
+    let app = App::from_files(host, "stack", &[("compose.yaml", SCRUBBED)]);
+    let key = host.path("home/.ssh/id_ed25519.pub");
+    let _ = host.slipway(&["key", "add", key.to_str().unwrap(), "--role", "app-admin"]).ok();
+    let _ = host.slipway(&["env", "set", "LIVE=live-secret", "--app", "stack"]).ok();
+    app.deploy(&[]);
+    let inside = |app: &str, line: &str| host.slipway(&["exec", "--app", app, "web", "--", "sh", "-c", line]).ok();
+    inside("stack-web", "echo private > /uploads/passport.pdf");
+    push_branch(host, &app, "try", &[("NOTES.md", "x")]);
+    let url = list(host, "stack")[0].urls["web"].clone();
+    let name = url.split(['/', ':', '.']).nth(3).unwrap();
+    assert_eq!(get(host, name, "/passport.pdf").status, 404);
+    let env = get(host, name, "/env").body;
+    has(&env, &["LIVE=none", &format!("KEY={}", inside(name, "echo -n $KEY"))]);
+    assert!(!env.contains("live-secret") && !env.contains(&inside("stack-web", "echo -n $KEY")), "{env}");
+
+    testkit::wait_until("the preview sleeps", std::time::Duration::from_secs(120), || {
+        (list(host, "stack")[0].state == "sleeping").then_some(())
+    });
+    assert_eq!(get(host, name, "/env").status, 200);
+    has(&inside(name, "wget -qO- http://api/"), &["hello"]);
+}

@@ -114,3 +114,23 @@ fn fuzz_extension_is_read_or_refused() {
     }
     assert!((100..2_900).contains(&accepted), "{accepted}");
 }
+
+#[test]
+fn an_environment_gets_only_the_domains_of_its_own_file() {
+    let base = "services:\n  web: {image: a, ports: [80], x-slipway: {routes: [{domain: shop.example}, {policy: {login: true}}]}}";
+    let domains = |environment: &str, own: &str| {
+        let files = source(&[("compose.yaml", base), ("compose.staging.yaml", own)]);
+        let project =
+            compose::load(&files, &Options { environment: Some(environment.to_owned()), ..options() }).unwrap();
+        let routes = project.services["web"].settings.routes.iter();
+        (Vec::from_iter(routes.map(|route| route.domain.as_str())).join(","), crate::lines(&project.notes).join("\n"))
+    };
+    let plain = "services: {web: {environment: {MODE: test}}}";
+    assert_eq!(domains("production", plain).0, "shop.example,");
+    let (left, notes) = domains("staging", plain);
+    assert!(left.is_empty() && notes.contains("the environment staging does not get shop.example"), "{left} {notes}");
+    assert_eq!(
+        domains("staging", "services: {web: {x-slipway: {routes: [{domain: test.example}]}}}").0,
+        "test.example"
+    );
+}

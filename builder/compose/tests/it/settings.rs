@@ -131,5 +131,5 @@ fn every_setting_of_an_app_is_in_the_file_or_excluded() {
 fn published_schema_is_current() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/project.schema.json");
     let published: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
-    assert!(published == compose::schema(), "run `slipway compose schema > docs/project.schema.json`");
+    assert!(published == compose::schema(), "run `slipway project schema > docs/project.schema.json`");
 }

@@ -6,7 +6,7 @@ use types::ApiError;
 use crate::support::failure::invalid;
 use crate::support::nearest::nearest;
 
-const VERBS: [&str; 4] = ["up", "ps", "config", "down"];
+const VERBS: [&str; 10] = ["up", "ps", "releases", "rollback", "config", "down", "promote", "export", "new", "schema"];
 
 /// The name of the app of the first service among `words`, with placeholders for the parts that are unknown.
 fn app(project: Option<&Project>, words: &[String]) -> String {
@@ -26,34 +26,34 @@ pub(super) fn refusal(project: Option<&Project>, verb: &str, words: &[String]) -
         "exec" => format!("slipway exec --app {app} web -- COMMAND\n{types}"),
         "run" => format!("slipway run --app {app} -- COMMAND"),
         "restart" => format!("slipway restart --app {app}"),
-        "build" => "`slipway compose up --build` builds the images and deploys them".to_owned(),
-        "pull" => "`slipway compose up --pull` pulls the images and deploys those that have changed".to_owned(),
-        "start" | "create" => "`slipway compose up` starts the services that are stopped".to_owned(),
+        "build" => "`slipway project up --build` builds the images and deploys them".to_owned(),
+        "pull" => "`slipway project up --pull` pulls the images and deploys those that have changed".to_owned(),
+        "start" | "create" => "`slipway project up` starts the services that are stopped".to_owned(),
         "stop" | "kill" | "down" => format!(
-            "`slipway compose down` stops all services, and `slipway scale web=0 --app {app}` stops one\n{types}"
+            "`slipway project down` stops all services, and `slipway scale web=0 --app {app}` stops one\n{types}"
         ),
         "rm" => {
-            format!("`slipway compose down --volumes` deletes all services, and `slipway delete {app}` deletes one")
+            format!("`slipway project down --volumes` deletes all services, and `slipway delete {app}` deletes one")
         }
         "scale" => format!("slipway scale web=3 --app {app}\n{types}"),
         "top" | "stats" => format!("slipway top --app {app}"),
         "ps" | "port" | "images" => {
-            format!("`slipway compose ps` lists all services, and `slipway ps --app {app}` the jobs of one")
+            format!("`slipway project ps` lists all services, and `slipway ps --app {app}` the jobs of one")
         }
         "up" => format!(
-            "`slipway compose up` deploys the changed services and leaves the others running; `slipway restart --app {app}` restarts one"
+            "`slipway project up` deploys the changed services and leaves the others running; `slipway restart --app {app}` restarts one"
         ),
         _ => {
             let hint = nearest(verb, VERBS).map_or_else(
-                || format!("`slipway compose` has the commands {}", VERBS.join(", ")),
-                |name| format!("did you mean `slipway compose {name}`?"),
+                || format!("`slipway project` has the commands {}", VERBS.join(", ")),
+                |name| format!("did you mean `slipway project {name}`?"),
             );
             return invalid(format!("unrecognized subcommand '{verb}'")).hint(hint);
         }
     };
     match VERBS.contains(&verb) {
-        true => invalid(format!("`compose {verb}` applies to the whole project, and takes no services")).hint(hint),
-        false => invalid(format!("Slipway does `compose {verb}` differently: each service is an app")).hint(hint),
+        true => invalid(format!("`project {verb}` applies to the whole project, and takes no services")).hint(hint),
+        false => invalid(format!("Slipway does `project {verb}` differently: each service is an app")).hint(hint),
     }
 }
 
@@ -92,12 +92,12 @@ mod tests {
             ("restart Web.1", "slipway restart --app my-shop-web-1"),
             ("build", "up --build"),
             ("pull", "up --pull"),
-            ("stop", "`slipway compose down`"),
-            ("start", "`slipway compose up`"),
+            ("stop", "`slipway project down`"),
+            ("start", "`slipway project up`"),
             ("up -d --build Web.1", "`slipway restart --app my-shop-web-1`"),
             ("up --force-recreate", "`slipway restart --app my-shop-SERVICE`"),
             ("down -v Web.1", "`slipway scale web=0 --app my-shop-web-1`"),
-            ("confg", "did you mean `slipway compose config`?"),
+            ("confg", "did you mean `slipway project config`?"),
         ] {
             let error = check(line).unwrap_err();
             assert!(error.advice().contains(hint), "{line}: {error:?}");

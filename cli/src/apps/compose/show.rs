@@ -48,7 +48,7 @@ pub(super) fn down(context: &Context, changes: &ComposePlan, is_dry_run: bool) -
     }
     if changes.services.iter().any(|change| change.action != ComposeAction::Remove) {
         term::note(&format!(
-            "the apps keep their domains, variables and data; to delete them: slipway compose down --volumes --project-name {}",
+            "the apps keep their domains, variables and data; to delete them: slipway project down --volumes --project-name {}",
             changes.project
         ));
     }
@@ -60,7 +60,7 @@ pub(super) fn services(context: &Context, project: &str, services: &[ComposeStat
         return term::json(&services);
     }
     if services.is_empty() {
-        term::note(&format!("project {project} has no services; next: slipway compose up"));
+        term::note(&format!("project {project} has no services; next: slipway project up"));
         return Ok(());
     }
     let row = |service: &ComposeStatus| {
@@ -68,15 +68,16 @@ pub(super) fn services(context: &Context, project: &str, services: &[ComposeStat
         vec![
             service.service.clone(),
             service.app.to_string(),
-            service.state.clone(),
+            if service.is_held { format!("{}, held", service.state) } else { service.state.clone() },
             if service.desired == 0 { String::new() } else { format!("{}/{}", service.up, service.desired) },
             if service.version == 0 { String::new() } else { format!("v{}", service.version) },
+            service.revision.map(|number| format!("r{number}")).unwrap_or_default(),
             service.image.clone(),
             Vec::from_iter(addresses).join(", "),
         ]
     };
     term::table(
-        &["SERVICE", "APP", "STATE", "JOBS", "RELEASE", "IMAGE", "ADDRESSES"],
+        &["SERVICE", "APP", "STATE", "JOBS", "RELEASE", "REVISION", "IMAGE", "ADDRESSES"],
         &Vec::from_iter(services.iter().map(row)),
     );
     Ok(())

@@ -18,25 +18,16 @@ use types::units::format_size;
 use types::{ApiError, AppName, ArtifactId, Fault};
 
 use super::hints;
+use super::stored::follower;
 use crate::releases::images::{self, Access};
 use crate::support::context::Context;
 use crate::support::failure::invalid;
-use crate::support::follow::Follower;
 use crate::support::term;
 
 pub(super) struct Terminal<'a> {
     pub(super) context: &'a Context,
     pub(super) controller: Client,
     pub(super) project: &'a Project,
-}
-
-pub(super) fn follower(verb: &str, plan: &ComposePlan, id: &str) -> Follower {
-    // Each app of the project lists the operation, and the first one exists first.
-    let (project, app) = (&plan.project, plan.services.first().map_or("", |change| change.app.as_str()));
-    Follower::new(format!(
-        "`compose {verb}` continues as operation {id:.8}; `slipway compose ps --project-name {project}` shows the apps, \
-         and `slipway kill {id:.8} --app {app}` cancels it"
-    ))
 }
 
 impl Supplier for Terminal<'_> {
@@ -67,8 +58,8 @@ impl Supplier for Terminal<'_> {
     }
 
     fn fill(&self, order: &ComposeFilesOrder) -> Result<()> {
-        let path =
-            first_files(self.project, &order.source).context("the controller asks for files that the project lacks")?;
+        let path = first_files(self.project, &order.source);
+        let path = path.context("the controller asks for files that the project lacks")?;
         term::note(&format!("copying {} to the volume {} of {}", path.display(), order.volume, order.app));
         let host = order.host.as_ref().map_or("", types::HostId::as_str);
         crate::data::volume::upload::fill(&self.controller, order.app.as_str(), &order.volume, host, &path)

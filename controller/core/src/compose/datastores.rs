@@ -5,17 +5,21 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use types::ApiError;
 use types::app::Map;
 use types::compose::{ComposeProject, DatastoreSettings};
 use types::provider::Resource;
+use types::{ApiError, Fault};
 
-use super::managed::{Login, NewDatabase, Replacement};
+use super::commands::Priority;
+use super::managed::{Login, NewDatabase, Replacement, Rewritten};
 use super::names;
 use super::owned::Owned;
 use super::schedule::{Phase, ServicePlan, Step};
 use super::state::{Cluster, DataCopy, META_COPY, META_MANAGED, Member, Settings};
 use super::target::Inputs;
+
+/// The hosts with which every plan of a datastore is possible.
+const HOSTS_OF_ANY_PLAN: usize = 3;
 
 /// The services that are managed resources.
 pub(super) type Databases<'a> = BTreeMap<&'a str, NewDatabase>;
@@ -92,10 +96,16 @@ fn mismatch(cluster: &Cluster, resource: &Resource, wanted: &DatastoreSettings) 
 
 impl ServicePlan {
     /// The steps of a service that is a managed resource. `is_built_with` is whether builds need its variables.
-    pub(super) fn replace(&mut self, inputs: Inputs<'_>, database: &NewDatabase, is_built_with: bool) {
+    pub(super) fn replace(
+        &mut self,
+        inputs: Inputs<'_>,
+        database: &NewDatabase,
+        is_built_with: bool,
+    ) -> Result<(), ApiError> {
         let kind = database.kind.as_str();
         let own = inputs.own();
         self.change.managed = true;
+        self.priority = Priority::First;
         let running = inputs.member().and_then(Member::process).map(|(_, spec)| spec);
         let is_early = is_built_with && running.is_none();
         let copies = inputs.project.copies_data && running.is_some_and(|spec| !spec.volumes.is_empty());
@@ -111,11 +121,13 @@ impl ServicePlan {
             self.stop(Phase::Start, member);
         }
         if let Some((member, resource)) = inputs.member().zip(existing) {
-            self.change
-                .notes
-                .extend(own.settings.managed.iter().filter_map(|wanted| mismatch(inputs.cluster, resource, wanted)));
-            return self.copy(member);
+            let wanted =
+                DatastoreSettings { version: database.version, ..own.settings.managed.clone().unwrap_or_default() };
+            self.compare(inputs, resource, &wanted)?;
+            self.copy(member);
+            return Ok(());
         }
+        self.change.gets_copy = copies;
         let phase = if is_early { Phase::Provision } else { Phase::Start };
         self.add(phase, Step::Provision(database.clone()), &format!("managed {kind}"));
         let engine = match (kind, database.version) {
@@ -141,6 +153,31 @@ impl ServicePlan {
             ),
         ];
         self.change.notes.extend(notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note));
+        Ok(())
+    }
+
+    /// Refuse another version of an existing datastore, and warn of other differences. An earlier revision may name an earlier version.
+    fn compare(&mut self, inputs: Inputs<'_>, resource: &Resource, wanted: &DatastoreSettings) -> Result<(), ApiError> {
+        let Some(actual) = inputs.cluster.datastores.get(&resource.id) else { return Ok(()) };
+        if let Some((kind, plan)) = actual.engine.zip(wanted.plan.as_deref()) {
+            crate::datastore::plan(kind, Some(plan), HOSTS_OF_ANY_PLAN)?;
+        }
+        if let Some((new, old)) = wanted.version.zip(actual.version)
+            && new != old
+            && inputs.project.reuses.is_none()
+            && inputs.cluster.preview().is_none()
+        {
+            let error = Fault::Conflict.error(format!("its database runs PostgreSQL {old}, and the file has {new}"));
+            return Err(error.hint(if new > old {
+                format!("upgrade it first: slipway pg upgrade --version {new} --app {}", self.change.app)
+            } else {
+                format!("a database cannot go back to an earlier version: put {old} into the file")
+            }));
+        }
+        if let Some(warning) = mismatch(inputs.cluster, resource, wanted) {
+            self.change.remind(warning);
+        }
+        Ok(())
     }
 
     /// The copy starts the service's own server on its volumes, so its jobs must have exited.
@@ -178,12 +215,18 @@ impl ServicePlan {
             let is_used = is_referred_to || (!replacement.hosts.is_empty() && replacement.is_used_by(own));
             if is_used {
                 self.after.insert((*name).into(), true);
-                let mut notes = replacement.rewrite(&mut variables, &mut secrets);
+                let Rewritten { changed, missing } = replacement.rewrite(&mut variables, &mut secrets);
+                // These are told when a service begins to use the resource.
+                let is_known = resource
+                    .zip(inputs.member())
+                    .is_some_and(|(resource, member)| resource.apps.contains(&member.app.id));
+                if !is_known {
+                    self.change.notes.extend(changed);
+                }
                 // An ordinary app is expected to read the resource's own variables.
-                notes.retain(|note| {
-                    !(note.starts_with("has no variable") && (is_referred_to || own.settings.builder.is_some()))
-                });
-                self.change.notes.extend(notes);
+                if !is_referred_to && own.settings.builder.is_none() {
+                    self.change.notes.extend(missing);
+                }
             }
             let Some((resource, member)) = resource.zip(inputs.member()) else { continue };
             for (name, value) in resource.env.iter().filter(|_| is_used) {
@@ -193,6 +236,17 @@ impl ServicePlan {
                 (true, false) => self.add(Phase::Start, Step::Attach(resource.id.clone()), "resources"),
                 (false, true) => self.add(Phase::Finish, Step::Detach(resource.id.clone()), "resources"),
                 _ => {}
+            }
+        }
+        let is_dropped =
+            |name: &String| !inputs.project.services.contains_key(name) && !inputs.project.disabled.contains(name);
+        for (_, owner) in
+            inputs.cluster.services().filter(|(name, _)| inputs.project.remove_orphans && is_dropped(name))
+        {
+            if let Some(((_, resource), member)) = owner.database().zip(inputs.member())
+                && resource.apps.contains(&member.app.id)
+            {
+                self.add(Phase::Finish, Step::Detach(resource.id.clone()), "resources");
             }
         }
         (variables, secrets)
@@ -228,7 +282,7 @@ impl ServicePlan {
                 match &own {
                     // No operation has given it the variables of a copy.
                     Some(copy) if cluster.preview().is_some() => variables.extend(copy.env.clone()),
-                    Some(resource) => self.change.notes.extend(mismatch(cluster, resource, settings)),
+                    Some(resource) => self.compare(inputs, resource, settings)?,
                     None => self.add(Phase::Provision, Step::Provision(new), &key),
                 }
                 continue;
@@ -259,10 +313,10 @@ impl ServicePlan {
                 self.add(Phase::Finish, Step::Detach(resource.id.clone()), &format!("no {key}"));
             } else if project.deletes_data && resource.apps.len() == 1 {
                 self.change.deletes.push(format!("its {key}"));
-                self.add(Phase::Start, Step::Deprovision(resource.id.clone()), &format!("no {key}"));
+                self.add(Phase::Finish, Step::Deprovision(resource.id.clone()), &format!("no {key}"));
             } else {
                 owned.insert(&key, None);
-                self.change.notes.push(format!(
+                self.change.remind(format!(
                     "warning: keeps its {key}, which the file does not have; --delete-data moves it to the trash"
                 ));
             }

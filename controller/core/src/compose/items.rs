@@ -272,7 +272,7 @@ impl ServicePlan {
                 && part.password_sha256.is_none()
             {
                 let guard = guards::name(part);
-                self.change.notes.push(format!(
+                self.change.remind(format!(
                     "warning: keeps its {guard}, which the file no longer names; `false`, `[]` or `app-read` in `visitors` removes a guard"
                 ));
                 continue;

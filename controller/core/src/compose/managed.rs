@@ -101,6 +101,14 @@ impl Login {
     }
 }
 
+/// The notes on a client's variables.
+pub(super) struct Rewritten {
+    /// Those that have got the credentials.
+    pub(super) changed: Option<String>,
+    /// The parts of the credentials that none of them has.
+    pub(super) missing: Option<String>,
+}
+
 /// A replaced service, as one client sees it.
 pub(super) struct Replacement<'a> {
     pub(super) name: &'a str,
@@ -135,7 +143,7 @@ impl Replacement<'_> {
     }
 
     /// Rewrite a client's variables and secrets. Returns the notes that say what changed.
-    pub(super) fn rewrite(&self, env: &mut Map, secrets: &mut Map) -> Vec<String> {
+    pub(super) fn rewrite(&self, env: &mut Map, secrets: &mut Map) -> Rewritten {
         let mut found = Found::new();
         let mut changed = Vec::new();
         for (name, value) in env.iter_mut() {
@@ -188,7 +196,7 @@ impl Replacement<'_> {
         let missing = (!missing.is_empty()).then(|| {
             format!("has no variable with the {missing} of {name}, so it can connect only if it reads the resource's own variables (`slipway env` lists them)")
         });
-        changed.into_iter().chain(missing).collect()
+        Rewritten { changed, missing }
     }
 
     fn new_value(&self, part: Part, found: &mut Found) -> String {
@@ -354,7 +362,7 @@ mod tests {
         let mut env = map(client);
         let notes = Replacement { name: "db", service: &service, kind, hosts: ["db".into()].into(), login }
             .rewrite(&mut env, &mut Map::new());
-        (env, notes.join("\n"))
+        (env, Vec::from_iter(notes.changed.into_iter().chain(notes.missing)).join("\n"))
     }
 
     #[test]

@@ -310,6 +310,7 @@ impl<'a> Inputs<'a> {
             needs_code: !is_ready,
             order,
             native: Some(Native { artifacts, processes, counts, generated }),
+            copy_of: None,
         })
     }
 

@@ -73,13 +73,17 @@ impl Address {
 
     /// The addresses that are recorded in an app.
     pub(super) fn published(app: &App) -> BTreeSet<Address> {
-        let parse = |word: &str| match word.split_once(':') {
+        app.meta.get(META_PUBLISHED).into_iter().flat_map(|text| text.split(' ')).filter_map(Address::parse).into_set()
+    }
+
+    /// The address that is displayed as `word`.
+    pub(super) fn parse(word: &str) -> Option<Address> {
+        match word.split_once(':') {
             Some((published, target)) => {
                 Some(Address::Tcp { target: target.parse().ok()?, published: published.parse().ok()? })
             }
             None => (word == "url").then_some(Address::Url),
-        };
-        app.meta.get(META_PUBLISHED).into_iter().flat_map(|text| text.split(' ')).filter_map(parse).into_set()
+        }
     }
 
     /// Whether another route of `service` takes the place of this one: for the same port, or on the same public port. It does not if the port

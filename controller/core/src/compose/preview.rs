@@ -46,6 +46,10 @@ pub fn confine(project: &ComposeProject, preview: &Preview) -> (ComposeProject, 
         promotes: None,
         revision: project.revision.clone(),
         expects: project.expects.clone(),
+        starts_empty: true,
+        keeps_partial: project.keeps_partial,
+        reuses: project.reuses,
+        preview_environments: BTreeMap::new(),
     };
     (confined, notes)
 }
@@ -131,7 +135,8 @@ pub fn copied_meta(source: &App) -> Map {
 }
 
 /// The variables of a service that lead to its datastores, changed to lead to their copies, and the metadata with the host names of
-/// those. `pairs` has each original with its copy. No other variable is kept, since any could lead to the original data.
+/// those. `pairs` has each original with its copy. No other variable of the release is kept, since any could lead to the
+/// original data.
 #[must_use]
 pub fn scrub_variables(source: &App, env: &Map, pairs: &[(Resource, Resource)]) -> (Map, Map) {
     let (mut variables, mut names) = (Map::new(), Vec::new());

@@ -9,8 +9,10 @@ use alloc::vec::Vec;
 use types::access::Role;
 use types::app::Map;
 use types::compose::{ComposeChange, ComposeFilesOrder};
-use types::{ProcessType, ResourceId};
+use types::project::Stage;
+use types::{ProcessType, ReleaseId, ResourceId};
 
+use super::commands::{Command, Order, Priority};
 use super::items::Item;
 use super::managed::NewDatabase;
 use super::ports::Address;
@@ -55,6 +57,10 @@ pub enum Step {
     Detach(ResourceId),
     /// Create a release and start its deployment.
     Deploy(Box<Target>),
+    /// Resume the deployment that has paused after its release command.
+    Resume,
+    /// Deploy an earlier release again, with these job counts.
+    Restore(ReleaseId, BTreeMap<ProcessType, u32>),
     /// Set job counts of the current release.
     Scale(BTreeMap<ProcessType, u32>),
     /// Move the app to the trash.
@@ -68,8 +74,8 @@ pub enum Phase {
     Create,
     Provision,
     Image,
-    Prepare,
     Fill,
+    Prepare,
     Handover,
     Start,
     Finish,
@@ -77,6 +83,33 @@ pub enum Phase {
     Withdraw,
     Publish,
     Settle,
+}
+
+const PHASES: [Phase; 12] = [
+    Phase::Create,
+    Phase::Provision,
+    Phase::Image,
+    Phase::Fill,
+    Phase::Prepare,
+    Phase::Handover,
+    Phase::Start,
+    Phase::Finish,
+    Phase::Retire,
+    Phase::Withdraw,
+    Phase::Publish,
+    Phase::Settle,
+];
+
+impl Phase {
+    /// The stage that a run is in while it takes a step of this phase.
+    #[must_use]
+    pub fn stage(self) -> Stage {
+        match self {
+            Phase::Create | Phase::Provision | Phase::Image | Phase::Fill => Stage::Building,
+            Phase::Prepare | Phase::Handover | Phase::Start => Stage::Switching,
+            Phase::Finish | Phase::Retire | Phase::Withdraw | Phase::Publish | Phase::Settle => Stage::Finishing,
+        }
+    }
 }
 
 /// The inputs of a service's build.
@@ -112,6 +145,10 @@ pub struct ServicePlan {
     pub is_late: bool,
     /// Whether its jobs must exit before any service starts, because another takes over its volume.
     pub hands_over: bool,
+    /// The state of its release command.
+    pub command: Command,
+    /// Its claim to go ahead of release commands.
+    pub priority: Priority,
     /// The build that the service waits for.
     pub order: Option<BuildOrder>,
     /// A step that is taken once no service has another.
@@ -146,16 +183,21 @@ impl Step {
     /// Whether it starts work that may fail later. A run takes such a step once.
     #[must_use]
     pub fn is_attempt(&self) -> bool {
-        matches!(self, Step::Deploy(_) | Step::Provision(_) | Step::Deprovision(_) | Step::Copy)
+        matches!(self, Step::Deploy(_) | Step::Restore(..) | Step::Provision(_) | Step::Deprovision(_) | Step::Copy)
     }
 
     /// The role that it needs for the service's app.
     #[must_use]
     pub fn role(&self) -> Role {
         match self {
-            Step::Image | Step::Fill(_) | Step::Deploy(_) | Step::Scale(_) | Step::Store(_) | Step::Require(_) => {
-                Role::AppDeploy
-            }
+            Step::Image
+            | Step::Fill(_)
+            | Step::Deploy(_)
+            | Step::Resume
+            | Step::Restore(..)
+            | Step::Scale(_)
+            | Step::Store(_)
+            | Step::Require(_) => Role::AppDeploy,
             Step::Set(item) | Step::Unset(item)
                 if matches!(item, Item::Task(..) | Item::Autoscale(..) | Item::Idle(..)) =>
             {
@@ -179,7 +221,7 @@ impl Step {
 }
 
 impl ServicePlan {
-    fn first(&self, phase: Phase) -> Option<&Step> {
+    pub(super) fn first(&self, phase: Phase) -> Option<&Step> {
         self.steps.iter().find(|(own, _)| *own == phase).map(|(_, step)| step)
     }
 }
@@ -188,33 +230,44 @@ impl Plan {
     /// Choose the next action. `tried` are the attempts that this run has made.
     #[must_use]
     pub fn next(&self, tried: &BTreeSet<String>) -> Next<'_> {
-        let take = |phase| self.services.iter().find_map(|service| Some(Next::Take(service, service.first(phase)?)));
-        let images = Vec::from_iter(self.services.iter().filter(|service| service.first(Phase::Image).is_some()));
-        let fill = || {
-            self.services.iter().find_map(|service| match service.first(Phase::Fill)? {
-                Step::Fill(order) => Some(Next::Fill(order)),
-                _ => None,
-            })
-        };
-        take(Phase::Create)
-            .or_else(|| self.provision(tried))
-            .or_else(|| (!images.is_empty()).then_some(Next::Images(images)))
-            .or_else(|| take(Phase::Prepare))
-            .or_else(fill)
-            .or_else(|| self.hand_over())
-            .or_else(|| self.start(tried))
-            .or_else(|| {
-                [Phase::Finish, Phase::Retire, Phase::Withdraw, Phase::Publish, Phase::Settle]
-                    .into_iter()
-                    .find_map(take)
-            })
-            .or_else(|| self.services.iter().find_map(|service| Some(Next::Take(service, service.after_all.as_ref()?))))
-            .unwrap_or(Next::Done)
+        self.next_with_phase(tried).1
     }
 
-    fn provision(&self, tried: &BTreeSet<String>) -> Option<Next<'_>> {
+    /// The same, with the phase that the action belongs to.
+    #[must_use]
+    pub fn next_with_phase(&self, tried: &BTreeSet<String>) -> (Phase, Next<'_>) {
+        for phase in PHASES {
+            let next = match phase {
+                Phase::Provision | Phase::Finish => self.attempt(phase, tried),
+                Phase::Image => self.images(),
+                Phase::Handover => self.hand_over(),
+                Phase::Start => self.start(tried),
+                _ => self.take(phase),
+            };
+            if let Some(next) = next {
+                return (phase, next);
+            }
+        }
+        let last = self.services.iter().find_map(|service| Some(Next::Take(service, service.after_all.as_ref()?)));
+        (Phase::Settle, last.unwrap_or(Next::Done))
+    }
+
+    fn take(&self, phase: Phase) -> Option<Next<'_>> {
+        self.services.iter().find_map(|service| match service.first(phase)? {
+            Step::Fill(order) => Some(Next::Fill(order)),
+            step => Some(Next::Take(service, step)),
+        })
+    }
+
+    fn images(&self) -> Option<Next<'_>> {
+        let services = Vec::from_iter(self.services.iter().filter(|service| service.first(Phase::Image).is_some()));
+        if services.is_empty() { None } else { Some(Next::Images(services)) }
+    }
+
+    /// The next step of a phase whose steps may fail later, and have no order among services.
+    fn attempt(&self, phase: Phase, tried: &BTreeSet<String>) -> Option<Next<'_>> {
         let mut outcome = None;
-        for (service, step) in self.services.iter().filter_map(|one| Some((one, one.first(Phase::Provision)?))) {
+        for (service, step) in self.services.iter().filter_map(|one| Some((one, one.first(phase)?))) {
             let name = service.change.service.as_str();
             match step.attempt(name).is_some_and(|attempt| tried.contains(&attempt)) {
                 _ if service.is_busy => outcome = Some(Next::Wait),
@@ -233,29 +286,42 @@ impl Plan {
             .or_else(|| self.services.iter().any(|service| service.hands_over).then_some(Next::Wait))
     }
 
-    /// Services that do not depend on each other are deployed at the same time.
+    /// Services that do not wait for each other are deployed at the same time.
     fn start(&self, tried: &BTreeSet<String>) -> Option<Next<'_>> {
+        let order = Order::of(&self.services);
         let mut failed = Vec::new();
-        let mut skipped = Vec::new();
-        let mut pending = Vec::new();
+        let mut open = Vec::new();
+        let mut busy = Vec::new();
         for service in &self.services {
             let name = service.change.service.as_str();
-            let has_ended_badly =
-                |other: &String| failed.contains(&other.as_str()) || skipped.contains(&other.as_str());
-            let is_blocked = service.after.iter().any(|(other, is_required)| *is_required && has_ended_badly(other));
             match service.first(Phase::Start) {
-                _ if service.is_busy => pending.push(name),
+                _ if service.is_busy => busy.push(name),
                 None if service.is_late => failed.push(name),
                 None => {}
                 Some(step) if step.attempt(name).is_some_and(|attempt| tried.contains(&attempt)) => failed.push(name),
-                Some(_) if is_blocked => skipped.push(name),
-                Some(_) if service.after.keys().any(|other| pending.contains(&other.as_str())) => pending.push(name),
-                Some(step) => return Some(Next::Take(service, step)),
+                Some(step) => open.push((name, service, step, order.before(service))),
             }
         }
-        if !pending.is_empty() {
+        // A service may wait for the release command of a later one.
+        let mut skipped = Vec::new();
+        loop {
+            let has_ended_badly = |other: &&str| failed.contains(other) || skipped.contains(other);
+            let is_blocked = |before: &[(&str, bool)]| {
+                before.iter().any(|(other, is_required)| *is_required && has_ended_badly(other))
+            };
+            let Some(index) = open.iter().position(|(.., before)| is_blocked(before)) else { break };
+            skipped.push(open.remove(index).0);
+        }
+        let is_pending = |other: &&str| busy.contains(other) || open.iter().any(|(name, ..)| name == other);
+        for (_, service, step, before) in &open {
+            if !before.iter().any(|(other, _)| is_pending(other)) {
+                return Some(Next::Take(service, step));
+            }
+        }
+        if !busy.is_empty() {
             return Some(Next::Wait);
         }
-        (!failed.is_empty()).then_some(Next::Fail { failed, skipped })
+        assert!(open.is_empty(), "services wait for each other");
+        if failed.is_empty() { None } else { Some(Next::Fail { failed, skipped }) }
     }
 }

@@ -53,6 +53,11 @@ fn written_now(member: &Member) -> BTreeSet<Part> {
     member.process().map(|(_, spec)| written(Some(member), spec)).unwrap_or_default()
 }
 
+/// The volumes that the current release of a service writes to.
+pub(super) fn written_volumes(member: &Member) -> BTreeSet<VolumeName> {
+    written_now(member).into_iter().map(|(volume, _)| volume).into_set()
+}
+
 /// A volume that `service` writes to and gives up, with the service that is about to start writing to it.
 pub(super) fn successor<'a>(cluster: &Cluster, targets: &Targets<'a>, service: &str) -> Option<(VolumeName, &'a str)> {
     let member = cluster.members.get(service)?;

@@ -12,6 +12,7 @@ use types::preview::Preview;
 use types::provider::Resource;
 use types::{AppId, AppName, ArtifactId, HostId, ProcessType, ReleaseId, ResourceId, VolumeName};
 
+use super::commands::Command;
 use super::items::Item;
 
 /// The key of an app with the job count of the file.
@@ -21,7 +22,7 @@ pub(super) const META_DEPENDS_ON: &str = "compose.depends_on";
 /// The key of an app with the other services whose URLs or variables it has, separated by spaces.
 pub(super) const META_REFERENCES: &str = "compose.references";
 /// The key of an app that stands for a managed resource, with its engine.
-pub(super) const META_MANAGED: &str = "compose.managed";
+pub const META_MANAGED: &str = "compose.managed";
 /// The key of an app with the release that was current when it was stopped.
 pub(super) const META_STOPPED: &str = "compose.stopped";
 
@@ -29,7 +30,7 @@ pub(super) const META_STOPPED: &str = "compose.stopped";
 pub(super) const META_VOLUMES: &str = "compose.volumes";
 
 /// The key of an app with the name by which it is a member, if that is not `PROJECT-SERVICE`.
-pub(super) const META_APP: &str = "compose.app";
+pub const META_APP: &str = "compose.app";
 /// The key of an app with the last release that matched the file.
 pub(super) const META_APPLIED: &str = "compose.applied";
 /// The key of an app with the settings that the file owns. See `owned`.
@@ -71,6 +72,8 @@ pub struct Cluster {
     pub is_name_taken: bool,
     /// The project's own app, if it is in the trash while services remain.
     pub deleted_home: Option<AppName>,
+    /// The apps in the trash of the request's services that have no other.
+    pub deleted: BTreeMap<String, AppName>,
 }
 
 impl Cluster {
@@ -98,6 +101,17 @@ impl Cluster {
     }
 }
 
+/// The services that the service of an app depends on.
+pub fn dependencies(app: &App) -> impl Iterator<Item = &str> {
+    app.meta.get(META_DEPENDS_ON).into_iter().flat_map(|text| text.split(' '))
+}
+
+/// Whether an app stands for a managed resource, and so comes first among the apps of that.
+#[must_use]
+pub fn is_managed(app: &App) -> bool {
+    app.meta.contains_key(META_MANAGED)
+}
+
 /// The state of the job that copies a service's data to its managed resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DataCopy {
@@ -111,6 +125,7 @@ pub enum DataCopy {
 
 /// The app of a service.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is observed on its own")]
 pub struct Member {
     /// The app.
     pub app: App,
@@ -120,6 +135,12 @@ pub struct Member {
     pub counts: BTreeMap<ProcessType, u32>,
     /// Whether a deployment or a resource operation is in progress.
     pub is_busy: bool,
+    /// The state of the release command of its deployment, if that pauses for the run that observes it.
+    pub command: Command,
+    /// Whether it was rolled back to older code since the file was applied.
+    pub is_rolled_back: bool,
+    /// The service that it was, if the file gives its app to another.
+    pub renamed_from: Option<String>,
     /// Whether its last deployment left its job running, and that is still not up.
     pub is_late: bool,
     /// Whether a job of the service is on a host and has not exited.
@@ -149,6 +170,9 @@ impl Member {
             release: None,
             counts: BTreeMap::new(),
             is_busy: false,
+            command: Command::None,
+            is_rolled_back: false,
+            renamed_from: None,
             is_late: false,
             has_jobs: false,
             links: BTreeSet::new(),
@@ -226,6 +250,12 @@ impl Member {
     pub fn database(&self) -> Option<(&str, &Resource)> {
         let own = self.resources.iter().find(|resource| resource.apps.first() == Some(&self.app.id));
         Some((self.app.meta.get(META_MANAGED)?, own?))
+    }
+
+    /// Its release, if that has code.
+    #[must_use]
+    pub fn code(&self) -> Option<&Release> {
+        self.release.as_ref().filter(|release| !release.artifacts.is_empty())
     }
 
     /// Whether deleting the app would delete data.

@@ -9,10 +9,13 @@ use alloc::vec::Vec;
 use stdx::IntoTree as _;
 use types::app::Map;
 use types::compose::{
-    Builder, ComposeAction, ComposeChange, ComposeProject, HOME, META_ENVIRONMENT, META_EXTERNAL, META_HOSTS,
+    Builder, ComposeAction, ComposeChange, ComposeProject, HOME, META_BUILD, META_ENVIRONMENT, META_EXTERNAL,
+    META_HOSTS,
 };
+use types::project::Reuse;
 use types::{ApiError, AppName, Code};
 
+use super::commands::{Command, Priority};
 use super::datastores::{Databases, databases};
 use super::items::{self, Item};
 use super::managed::Login;
@@ -52,14 +55,21 @@ pub fn plan(name: &str, written: &ComposeProject, cluster: &Cluster) -> Result<P
         let inputs = Inputs { name, project, cluster, service, volumes, written };
         let mut own = ServicePlan::new(service, cluster.app_name(name, project, service)?, inputs.member());
         own.join(name, project, cluster);
-        match databases.get(service.as_str()) {
-            Some(database) => own.replace(inputs, database, are_built_with),
-            None => {
-                let target = own.run(inputs, (&databases, resolved), &plan);
-                targets.insert(service, target.map_err(|error| of_service(service, error))?);
-            }
+        if let Some(database) = databases.get(service.as_str()) {
+            own.replace(inputs, database, are_built_with).map_err(|error| of_service(service, error))?;
+        } else {
+            let target = own.run_or_hold(inputs, (&databases, resolved), &plan);
+            targets.insert(service, target.map_err(|error| of_service(service, error))?);
         }
         own.classify();
+        // The release in which its command runs names the releases after which it restarts, so those must exist by then.
+        let restarts_after =
+            |other: &String| inputs.own().depends_on.get(other).is_some_and(|dependency| dependency.restart);
+        for other in plan.services.iter_mut().filter(|other| restarts_after(&other.change.service)) {
+            if own.command != Command::None && other.priority == Priority::None {
+                other.priority = Priority::IfNeeded;
+            }
+        }
         plan.services.push(own);
     }
     for own in &mut plan.services {
@@ -76,6 +86,7 @@ pub fn plan(name: &str, written: &ComposeProject, cluster: &Cluster) -> Result<P
     let is_orphan = |service: &String| !project.services.contains_key(service) && !project.disabled.contains(service);
     for (service, member) in cluster.services().filter(|(service, _)| is_orphan(service)) {
         let mut own = ServicePlan::new(service, member.app.name.clone(), Some(member));
+        own.change.is_dropped = true;
         if let Some((volume, successor)) = own.hand_over(cluster, &targets) {
             if !project.remove_orphans {
                 return Err(sharing::two_writers(service, volume.as_str(), successor));
@@ -89,8 +100,18 @@ pub fn plan(name: &str, written: &ComposeProject, cluster: &Cluster) -> Result<P
                 |(_, step)| !matches!(step, Step::Unset(item) if !matches!(item, Item::Route(_) | Item::Task(..))),
             );
             own.change.changes.clear();
-            let is_deleted = project.deletes_data && !is_shared(member, project, cluster, &targets);
-            own.retire(member, member.holds_data() && !is_deleted);
+            let is_shared = is_shared(member, project, cluster, &targets);
+            // A later rollback may need the app again.
+            let is_kept = project.reuses.is_some() || (member.holds_data() && (is_shared || !project.deletes_data));
+            own.retire(member, is_kept);
+            if is_kept && member.holds_data() {
+                let why = if is_shared {
+                    "it stays while other services use its data"
+                } else {
+                    "--delete-data moves it to the trash"
+                };
+                own.change.remind(format!("is not in the files; {why}"));
+            }
         } else if member.jobs() > 0 || !member.holds_data() {
             own.change.action = ComposeAction::Orphan;
             own.change.notes.push("is not in the files, and stays as it is; --remove-orphans removes it".into());
@@ -102,12 +123,8 @@ pub fn plan(name: &str, written: &ComposeProject, cluster: &Cluster) -> Result<P
     Ok(plan)
 }
 
-/// An error about one service, unless it names that already.
 fn of_service(service: &str, error: ApiError) -> ApiError {
-    match error.message.contains(&format!("service {service}")) {
-        true => error,
-        false => ApiError { message: format!("service {service}: {}", error.message), ..error },
-    }
+    ApiError { message: format!("service {service}: {}", error.message), ..error }
 }
 
 /// Whether a service of the files uses a volume or a resource of an app.
@@ -115,8 +132,10 @@ fn is_shared(member: &Member, project: &ComposeProject, cluster: &Cluster, targe
     let id = &member.app.id;
     let mut containers = targets.values().filter_map(|target| target.spec.container.as_ref());
     let mut users = cluster.services().filter(|(service, _)| project.services.contains_key(*service));
+    // A managed service that the file drops is detached from the others.
     containers.any(|container| container.volume_owners.values().any(|owner| owner == id))
-        || users.any(|(_, user)| user.resources.iter().any(|resource| resource.apps.first() == Some(id)))
+        || (member.database().is_none()
+            && users.any(|(_, user)| user.resources.iter().any(|resource| resource.apps.first() == Some(id))))
 }
 
 /// The steps of the project's own app, if it has or needs one.
@@ -194,12 +213,20 @@ impl ServicePlan {
             drift: Vec::new(),
             deletes: Vec::new(),
             exposes: Vec::new(),
+            reminders: Vec::new(),
+            abandons: Vec::new(),
+            gets_copy: false,
+            is_held: false,
+            is_dropped: false,
         };
+        let command = member.map_or(Command::None, |member| member.command);
         ServicePlan {
             change,
             steps: Vec::new(),
             after: BTreeMap::new(),
-            is_busy: member.is_some_and(|member| member.is_busy),
+            is_busy: member.is_some_and(|member| member.is_busy) && command != Command::Passed,
+            command,
+            priority: Priority::None,
             is_late: member.is_some_and(|member| member.is_late),
             hands_over: false,
             order: None,
@@ -217,6 +244,8 @@ impl ServicePlan {
         let Some(member) = member else { return self.steps.push((Phase::Create, Step::Create(meta))) };
         if member.stranger.is_some() {
             self.add(Phase::Create, Step::Adopt(meta), "joins the project");
+        } else if let Some(old) = &member.renamed_from {
+            self.add(Phase::Create, Step::Adopt(meta), &format!("was the service {old}"));
         }
         let mut settings = Settings::default();
         settings.set(&member.app, META_ENVIRONMENT, project.environment.clone());
@@ -251,12 +280,10 @@ impl ServicePlan {
     }
 
     fn deploys(&self) -> bool {
-        self.steps.iter().any(|(_, step)| step.is_attempt())
+        self.steps.iter().any(|(_, step)| step.is_attempt() || *step == Step::Resume)
     }
 
     fn classify(&mut self) {
-        // If the deployment fails, the old code still needs its datastore.
-        self.steps.sort_by_key(|(_, step)| matches!(step, Step::Deprovision(_)));
         let is_record =
             |(_, step): &(Phase, Step)| matches!(step, Step::Configure(settings) if settings.is_bookkeeping());
         self.change.action = match self.steps.first() {
@@ -282,7 +309,7 @@ impl ServicePlan {
     /// Stop the service if another takes over a volume that its jobs write to. Returns the names of that volume and that service.
     fn hand_over<'a>(&mut self, cluster: &Cluster, targets: &Targets<'a>) -> Option<(String, &'a str)> {
         let member = cluster.members.get(&self.change.service);
-        let member = member.filter(|member| member.is_busy || member.has_jobs || member.is_on())?;
+        let member = member.filter(|member| self.is_busy || member.has_jobs || member.is_on())?;
         let (volume, successor) = sharing::successor(cluster, targets, &self.change.service)?;
         let (volume, _) = sharing::describe(cluster, &volume);
         self.hands_over = true;
@@ -315,6 +342,39 @@ impl ServicePlan {
         self.change.notes.extend(member.holds_data().then(|| format!("the app is kept with {data}")));
     }
 
+    /// The steps of a service that was rolled back, if the file still has what it was rolled back from, or else those of [`Self::run`].
+    fn run_or_hold(
+        &mut self,
+        inputs: Inputs<'_>,
+        context: (&Databases<'_>, &Resolved),
+        earlier: &Plan,
+    ) -> Result<Target, ApiError> {
+        let is_explicit = inputs.project.reuses.is_some();
+        let member = inputs.member().filter(|member| member.is_rolled_back && member.is_on() && !is_explicit);
+        if let Some((current, applied)) = member.and_then(|member| member.release.as_ref().zip(member.applied.as_ref()))
+        {
+            let mut before = inputs.cluster.clone();
+            let member = before.members.get_mut(inputs.service).expect("the service has an app");
+            member.release = member.applied.take();
+            let mut held = self.clone();
+            let target = held.run(Inputs { cluster: &before, ..inputs }, context, earlier)?;
+            if !held.deploys() {
+                // The counts are those of another release's process types.
+                held.steps.retain(|(_, step)| !matches!(step, Step::Scale(_)));
+                held.change.is_held = true;
+                held.change.remind(format!(
+                    "was rolled back, and keeps v{} until its files or settings change; `slipway rollback v{} --app {}` ends that",
+                    current.version, applied.version, held.change.app
+                ));
+                *self = held;
+                return Ok(target);
+            }
+        }
+        let target = self.run(inputs, context, earlier)?;
+        self.find_abandoned(inputs, context.0, &target);
+        Ok(target)
+    }
+
     /// The steps of a service that runs its image. `earlier` has the services that it depends on.
     fn run(
         &mut self,
@@ -324,7 +384,18 @@ impl ServicePlan {
     ) -> Result<Target, ApiError> {
         let own = inputs.own();
         self.after = own.depends_on.iter().map(|(other, dependency)| (other.clone(), !dependency.optional)).into_map();
-        let addresses = ports::addresses(own, self.change.app.as_str(), &mut self.change.notes);
+        let mut port_notes = Vec::new();
+        let addresses = ports::addresses(own, self.change.app.as_str(), &mut port_notes);
+        let is_published = |member: &Member| member.code().is_some() && Address::published(&member.app) == addresses;
+        if !inputs.member().is_some_and(is_published) {
+            self.change.notes.extend(port_notes);
+        }
+        let is_ready_made = own.build.is_none() && own.settings.builder.is_none() && !inputs.is_one_shot();
+        self.priority = match (is_ready_made, inputs.member().is_some_and(Member::is_on)) {
+            (true, false) => Priority::First,
+            (true, true) | (false, false) => Priority::IfNeeded,
+            (false, true) => Priority::None,
+        };
         self.change.notes.extend(proxy::notes(inputs));
         for name in resolved.exposed.get(inputs.service).into_iter().flatten() {
             self.change
@@ -339,6 +410,7 @@ impl ServicePlan {
             Some(_) => inputs.native_target((variables, secrets), &mut owned, &mut self.change.notes)?,
             None => inputs.target(variables, secrets, &mut self.change.notes)?,
         };
+        self.note_reuse(inputs, &mut target);
         target.meta.remove(META_AFTER);
         let restarts = own.depends_on.iter().filter(|(_, dependency)| dependency.restart).map(|(other, _)| {
             let is_coming = earlier.services.iter().any(|plan| plan.change.service == *other && plan.deploys());
@@ -351,7 +423,7 @@ impl ServicePlan {
             self.order.clone_from(&target.order);
             self.add(Phase::Image, Step::Image, "");
         }
-        inputs.uploads().for_each(|order| self.add(Phase::Fill, Step::Fill(order), "first files of a volume"));
+        self.fill(inputs);
         let differences = inputs.differences(&target);
         if let Some(member) = inputs.member() {
             self.link(inputs, member, databases)?;
@@ -368,7 +440,14 @@ impl ServicePlan {
                 self.change.notes.push("has a volume, so its old job stops before the new one starts".into());
             }
             self.change.changes.splice(0..0, differences);
-            self.add(Phase::Start, Step::Deploy(Box::new(target.clone())), "");
+            if self.command == Command::None && target.has_command() && !self.is_busy {
+                self.command = Command::Due;
+            }
+            let step =
+                if self.command == Command::Passed { Step::Resume } else { Step::Deploy(Box::new(target.clone())) };
+            self.add(Phase::Start, step, "");
+        } else if self.command == Command::Passed {
+            self.add(Phase::Start, Step::Resume, "");
         }
         let mut wanted = items::wanted(&own.settings, &target.process_type, inputs.is_image())?;
         wanted.extend(inputs.standbys());
@@ -396,9 +475,41 @@ impl ServicePlan {
             self.change
                 .drift
                 .extend(current.iter().flat_map(|current| drift::of(member, &target.release((*current).clone()))));
-            self.record(member, &owned, current.map(|release| &release.id));
+            // A service that goes back is held against the release that the files gave it last.
+            let version = |release: &types::app::Release| release.original_version();
+            let is_back =
+                inputs.project.reuses.is_some() && member.applied.as_ref().map(version) > current.map(version);
+            self.record(member, &owned, if is_back { None } else { current.map(|release| &release.id) });
         }
         Ok(target)
+    }
+
+    /// The uploads of first files. The volumes' names are recorded first, or the next plan would take a filled volume for another's.
+    fn fill(&mut self, inputs: Inputs<'_>) {
+        let orders = Vec::from_iter(inputs.uploads());
+        if let Some(member) = inputs.member()
+            && !orders.is_empty()
+        {
+            let mut record = Settings::default();
+            record.set(&member.app, META_VOLUMES, inputs.volumes.record(member, inputs.own()));
+            self.configure(Phase::Fill, record, "");
+        }
+        orders.into_iter().for_each(|order| self.add(Phase::Fill, Step::Fill(order), "first files of a volume"));
+    }
+
+    /// What follows for a service whose code comes from a stored revision.
+    fn note_reuse(&mut self, inputs: Inputs<'_>, target: &mut Target) {
+        if let Some(Reuse::Rollback(_)) = inputs.project.reuses {
+            let code = inputs.own().release.as_ref().and_then(|id| inputs.cluster.codes.get(id));
+            target.copy_of = code.map(types::app::Release::original_version);
+        }
+        if inputs.project.reuses == Some(Reuse::Variables)
+            && target.order.as_ref().is_some_and(|order| target.meta.get(META_BUILD) != Some(&order.digest))
+        {
+            self.change.remind(
+                "warning: its code was built with other files or values; the next deployment builds it again".into(),
+            );
+        }
     }
 
     pub(super) fn unpublish(&mut self, member: &Member, phase: Phase) {

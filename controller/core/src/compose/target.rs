@@ -60,6 +60,8 @@ pub struct Target {
     pub order: Option<BuildOrder>,
     /// For an ordinary app, all of its process types. `process_type` is then the main one.
     pub native: Option<Native>,
+    /// The number of the release that it goes back to. Its release command has run then.
+    pub copy_of: Option<u64>,
 }
 
 /// The rollout settings of a new service.
@@ -216,7 +218,9 @@ impl<'a> Inputs<'a> {
         };
         let mut spec = self.process(kind, image, notes)?;
         meta.insert(META_LIMITS.into(), self.limits(&mut spec.resources));
-        if spec.resources.memory_bytes.is_none() {
+        let had_no_limit =
+            self.member().and_then(Member::process).is_some_and(|(_, old)| old.resources.memory_bytes.is_none());
+        if spec.resources.memory_bytes.is_none() && !had_no_limit {
             notes.push(format!("has no mem_limit, so each job may use {}", format_binary_size(DEFAULT_MEMORY_BYTES)));
         }
         Ok(Target {
@@ -232,6 +236,7 @@ impl<'a> Inputs<'a> {
             needs_code: image.is_none(),
             order,
             native: None,
+            copy_of: None,
         })
     }
 
@@ -410,6 +415,13 @@ impl Target {
             processes,
             ..like
         }
+    }
+
+    /// Whether its deployment begins with a release command that others wait for.
+    #[must_use]
+    pub fn has_command(&self) -> bool {
+        let kinds = self.native.iter().flat_map(|native| native.processes.keys());
+        self.copy_of.is_none() && self.artifact.is_some() && kinds.map(ProcessType::as_str).any(|kind| kind == ONE_SHOT)
     }
 
     /// The user that has yet to be looked up in the image.

@@ -1,14 +1,21 @@
-//! The ways back: the order in which services stop, and the removal of managed resources that have replaced services.
+//! The ways back: the order in which services stop, and their return to the state before a failed deployment.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use stdx::IntoTree as _;
 use types::ProcessType;
-use types::compose::HOME;
+use types::compose::{ComposeProject, HOME, META_EXTERNAL, META_HOSTS};
+use types::project::Baseline;
 
+use super::ports::Address;
 use super::schedule::{Phase, Plan, ServicePlan, Step};
-use super::state::{Cluster, META_DEPENDS_ON, Member};
+use super::sharing::written_volumes;
+use super::state::{Cluster, META_COPY, META_DEPENDS_ON, META_MANAGED, Member, Settings, dependencies};
+
+/// The metadata that the steps of the switch change.
+const SWITCHED: [&str; 5] = [META_HOSTS, META_DEPENDS_ON, META_EXTERNAL, META_MANAGED, META_COPY];
 
 /// The services in groups that stop one after another: each service before those that it depends on. Many files leave out
 /// `depends_on`, so services with data wait for all others where no dependency says otherwise.
@@ -17,8 +24,7 @@ pub fn stop_order(cluster: &Cluster) -> Vec<Vec<&str>> {
     let mut left = Vec::from_iter(cluster.members.iter().map(|(service, member)| (service.as_str(), member)));
     let mut groups = Vec::new();
     while !left.is_empty() {
-        let needed = left.iter().flat_map(|(_, member)| member.app.meta.get(META_DEPENDS_ON));
-        let needed = BTreeSet::from_iter(needed.flat_map(|text| text.split(' ')));
+        let needed = BTreeSet::from_iter(left.iter().flat_map(|(_, member)| dependencies(&member.app)));
         // Runs that failed halfway may have recorded a cycle, whose services then have the same rank.
         let rank =
             |(service, member): &(&str, &Member)| (*service == HOME, needed.contains(service), member.holds_data());
@@ -29,35 +35,150 @@ pub fn stop_order(cluster: &Cluster) -> Vec<Vec<&str>> {
     groups
 }
 
-/// Plan to detach the managed resources of `services` from all other services, and to move them to the trash.
+/// The state to return to if the switch of `plan` fails. It is empty if nothing runs, or if the file opts out. A service that the plan
+/// stops for a successor always comes back.
 #[must_use]
-pub fn remove_resources<'a>(cluster: &Cluster, services: impl Iterator<Item = &'a String>) -> Plan {
-    let resources = services.filter_map(|service| Some(cluster.members.get(service)?.database()?.1));
-    let resources = Vec::from_iter(resources);
-    let plan = |(service, member): (&String, &Member)| {
-        let mut own =
-            ServicePlan { is_late: false, ..ServicePlan::new(service, member.app.name.clone(), Some(member)) };
-        for resource in resources.iter().filter(|resource| resource.apps.contains(&member.app.id)) {
-            own.steps.push(match resource.apps.first() == Some(&member.app.id) {
-                true => (Phase::Start, Step::Deprovision(resource.id.clone())),
-                false => (Phase::Prepare, Step::Detach(resource.id.clone())),
-            });
-        }
-        // The replaced services must not wait for others, which may be stuck.
-        ServicePlan { is_busy: own.is_busy && !own.steps.is_empty(), ..own }
+pub fn baseline(project: &ComposeProject, plan: &Plan, cluster: &Cluster) -> Vec<Baseline> {
+    let member = |service: &ServicePlan| cluster.members.get(&service.change.service);
+    let gives_way = |service: &ServicePlan| {
+        service.hands_over || (service.change.managed && member(service).is_some_and(|member| member.is_on()))
     };
-    Plan { services: cluster.members.iter().map(plan).collect() }
+    let is_running = cluster.services().any(|(_, member)| member.is_on());
+    if !is_running || (project.keeps_partial && !plan.services.iter().any(gives_way)) {
+        return Vec::new();
+    }
+    let services = plan.services.iter().filter(|service| service.change.service != HOME);
+    services.filter_map(member).map(of_member).collect()
 }
 
-/// Change a plan so that the services of `counts` run their current release again, whatever the files say of them now.
-pub fn restart(plan: &mut Plan, cluster: &Cluster, counts: &BTreeMap<String, BTreeMap<ProcessType, u32>>) {
-    for own in &mut plan.services {
-        let service = &own.change.service;
-        let Some((counts, member)) = counts.get(service).zip(cluster.members.get(service)) else { continue };
-        own.after.clear();
-        own.steps.retain(|(_, step)| !matches!(step, Step::Image | Step::Fill(_) | Step::Deploy(_) | Step::Scale(_)));
-        let was_running = counts.values().any(|count| *count > 0);
-        own.steps
-            .splice(0..0, (member.jobs() == 0 && was_running).then(|| (Phase::Start, Step::Scale(counts.clone()))));
+fn of_member(member: &Member) -> Baseline {
+    let mut meta = member.app.meta.clone();
+    meta.retain(|key, _| SWITCHED.contains(&key.as_str()));
+    Baseline {
+        app: member.app.id.clone(),
+        release: member.code().map(|release| (release.id.clone(), release.original_version())),
+        counts: member.counts.clone(),
+        was_on: member.is_on(),
+        was_managed: member.database().is_some(),
+        volumes: written_volumes(member),
+        links: member.links.clone(),
+        meta,
+        addresses: Address::published(&member.app).iter().map(ToString::to_string).collect(),
     }
+}
+
+/// Plan the return of the services to `baseline`. A service goes back before those that it depends on, which its new code may need.
+#[must_use]
+pub fn undo(baseline: &[Baseline], cluster: &Cluster) -> Plan {
+    let find = |before: &Baseline| cluster.services().find(|(_, member)| member.app.id == before.app);
+    let known = Vec::from_iter(baseline.iter().filter_map(|before| Some((before, find(before)?))));
+    let is_replaced = |before: &Baseline, member: &Member| {
+        !before.was_managed && before.release.is_some() && member.database().is_some()
+    };
+    let mut services = Vec::new();
+    for (before, (service, member)) in &known {
+        let mut own = ServicePlan::new(service, member.app.name.clone(), Some(member));
+        for (_, (_, owner)) in known.iter().filter(|(before, (_, member))| is_replaced(before, member)) {
+            own.remove_replacement(member, owner);
+        }
+        // A job that is still starting may be converting its data.
+        if !member.is_late && !before.was_managed {
+            let taken = &written_volumes(member) - &before.volumes;
+            let has_taken_over = baseline.iter().any(|other| other.was_on && !other.volumes.is_disjoint(&taken));
+            own.go_back(before, member, has_taken_over);
+        }
+        own.is_late = false;
+        services.push(own);
+    }
+    let is_starting = |before: &Baseline, member: &Member| before.was_on && !member.is_on();
+    for (index, (before, (_, member))) in known.iter().enumerate() {
+        // The order of the list rules out a cycle: stopped services start in that order, and the others follow in reverse.
+        for (position, (other, (name, of_other))) in known.iter().enumerate() {
+            let waits = match (is_starting(before, member), is_starting(other, of_other)) {
+                (true, true) => position < index && depends_on(before, name),
+                (false, true) => depends_on(before, name),
+                (false, false) => {
+                    position > index && lists(of_other.app.meta.get(META_DEPENDS_ON), &services[index].change.service)
+                }
+                (true, false) => false,
+            };
+            if waits {
+                services[index].after.insert((*name).clone(), false);
+            }
+        }
+    }
+    Plan { services }
+}
+
+fn lists(services: Option<&String>, service: &str) -> bool {
+    services.is_some_and(|text| text.split(' ').any(|name| name == service))
+}
+
+fn depends_on(before: &Baseline, service: &str) -> bool {
+    lists(before.meta.get(META_DEPENDS_ON), service)
+}
+
+impl ServicePlan {
+    /// Give up the managed resource that has replaced the service of `owner`.
+    fn remove_replacement(&mut self, member: &Member, owner: &Member) {
+        let Some((_, resource)) = owner.database() else { return };
+        if owner.app.id == member.app.id {
+            self.add(Phase::Provision, Step::Deprovision(resource.id.clone()), "");
+        } else if resource.apps.contains(&member.app.id) {
+            self.add(Phase::Create, Step::Detach(resource.id.clone()), "");
+        }
+    }
+
+    fn go_back(&mut self, before: &Baseline, member: &Member, has_taken_over: bool) {
+        let addresses = before.addresses.iter().filter_map(|word| Address::parse(word)).into_set();
+        let published = Address::published(&member.app);
+        // The old jobs may have something else on that port.
+        for address in published.difference(&addresses) {
+            self.add(Phase::Prepare, Step::Unpublish(*address), "");
+        }
+        let is_switched = member.code().map(types::app::Release::original_version)
+            != before.release.as_ref().map(|(_, version)| *version);
+        let must_exit = !before.was_on || (is_switched && has_taken_over);
+        if must_exit && (member.is_on() || member.has_jobs) {
+            self.hands_over = true;
+            self.stop(Phase::Handover, member);
+        }
+        let Some((release, _)) = &before.release else { return };
+        let mut settings = Settings::default();
+        for key in SWITCHED.into_iter().filter(|key| *key != META_HOSTS && *key != META_DEPENDS_ON) {
+            settings.set(&member.app, key, before.meta.get(key).cloned().unwrap_or_default());
+        }
+        // The new jobs keep the names that only they know until they are gone.
+        let mut hosts = types::compose::hosts(&member.app.meta).into_map();
+        hosts.extend(types::compose::hosts(&before.meta));
+        settings.set(
+            &member.app,
+            META_HOSTS,
+            Vec::from_iter(hosts.iter().map(|(host, to)| alloc::format!("{host}={to}"))).join(" "),
+        );
+        let mut last = Settings { unlink: &member.links - &before.links, ..Settings::default() };
+        for key in [META_HOSTS, META_DEPENDS_ON] {
+            last.set(&member.app, key, before.meta.get(key).cloned().unwrap_or_default());
+        }
+        self.configure(Phase::Prepare, settings, "");
+        self.configure(Phase::Finish, last, "");
+        if is_switched {
+            self.add(Phase::Start, Step::Restore(release.clone(), before.counts.clone()), "");
+        } else if let Some(counts) = counts_to_restore(before, member) {
+            self.add(Phase::Start, Step::Scale(counts), "");
+        }
+        for address in addresses.difference(&published) {
+            self.add(Phase::Publish, Step::Publish(*address), "");
+        }
+    }
+}
+
+/// The counts that the deployment has changed. Those that follow the load stay, unless the service was stopped.
+fn counts_to_restore(before: &Baseline, member: &Member) -> Option<BTreeMap<ProcessType, u32>> {
+    let mut counts = before.counts.clone();
+    counts.retain(|kind, count| {
+        let follows_load = member.app.autoscale.contains_key(kind) || member.app.wake.contains_key(kind);
+        member.counts.get(kind).unwrap_or(&0) != count && !(follows_load && member.is_on())
+    });
+    if counts.is_empty() || member.exit_status().is_some() { None } else { Some(counts) }
 }

@@ -12,6 +12,7 @@ use types::compose::{ComposeProject, ComposeService, ProjectVariable, SecretForm
 use super::state::{Cluster, Member};
 use crate::limits::ENV_VALUE_BYTES_MAX;
 use crate::validate;
+use types::project::Reuse;
 
 /// The value of a variable that a step of the plan will create. It may be part of a URL, and is compared with others.
 fn planned(name: &str) -> String {
@@ -53,7 +54,7 @@ pub(super) struct Resolved {
     pub(super) exposed: BTreeMap<String, BTreeSet<String>>,
 }
 
-fn is_secret(variable: &ProjectVariable) -> bool {
+pub(super) fn is_secret(variable: &ProjectVariable) -> bool {
     variable.generate.is_some() || variable.stored || !variable.command.is_empty()
 }
 
@@ -187,7 +188,9 @@ pub(super) fn resolve(project: &ComposeProject, cluster: &Cluster) -> Result<Res
     for (name, variable) in &project.variables {
         check(name, variable, project)?;
         let known = stored.and_then(|stored| stored.get(name));
-        let given = project.values.get(name).filter(|_| !variable.command.is_empty());
+        let is_given =
+            !variable.command.is_empty() || (variable.stored && matches!(project.reuses, Some(Reuse::Rollback(_))));
+        let given = if is_given { project.values.get(name) } else { None };
         let (is_deferred, given) = (given.is_some_and(String::is_empty), given.filter(|value| !value.is_empty()));
         resolved
             .secrets
@@ -222,4 +225,80 @@ pub(super) fn resolve(project: &ComposeProject, cluster: &Cluster) -> Result<Res
     }
     resolved.missing.retain(|name| resolved.used.values().any(|used| used.contains(name)));
     Ok(resolved)
+}
+
+/// The variables that a preview must generate, each with its form and length.
+#[must_use]
+pub fn generated(file: &ComposeProject) -> BTreeMap<&String, (SecretFormat, u32)> {
+    let form = |variable: &ProjectVariable| Some((variable.generate?, variable.length.unwrap_or(LENGTH)));
+    file.variables.iter().filter_map(|(name, variable)| Some((name, form(variable)?))).collect()
+}
+
+/// The variables that a deployed file gives a service in a preview, whose own app has `values` and whose services have `urls`. One that
+/// refers to a datastore is left out.
+#[must_use]
+pub fn preview_environment(file: &ComposeProject, service: &str, values: &Map, urls: Map) -> Map {
+    let mut project = file.clone();
+    for (name, spec) in &mut project.services {
+        spec.environment = file.preview_environments.get(name).cloned().unwrap_or_default();
+        (spec.settings.managed, spec.settings.datastores) = (None, Vec::new());
+    }
+    project.variables.retain(|_, variable| {
+        let other = variable.service.as_ref().and_then(|other| file.services.get(other));
+        other.is_none_or(|spec| spec.settings.managed.is_none())
+    });
+    let inherited =
+        file.previews.iter().flat_map(|previews| &previews.inherit).filter_map(|entry| entry.split('=').next());
+    for name in inherited {
+        project
+            .variables
+            .entry(name.into())
+            .or_insert_with(|| ProjectVariable { stored: true, ..ProjectVariable::default() });
+    }
+    let cluster = Cluster { urls, ..Cluster::default() };
+    let mut resolver = Resolver { project: &project, cluster: &cluster, values: Map::new(), bytes: 0 };
+    for (name, variable) in project.variables.iter().filter(|(_, variable)| is_secret(variable)) {
+        resolver
+            .values
+            .insert(name.clone(), values.get(name).or(variable.default.as_ref()).cloned().unwrap_or_default());
+    }
+    let mut environment = Map::new();
+    for (name, text) in file.preview_environments.get(service).into_iter().flatten() {
+        if let Ok(value) = resolver.expand(text, 0, &mut BTreeSet::new())
+            && !file.variables.keys().any(|other| value.contains(&reference(other)))
+        {
+            environment.insert(name.clone(), value);
+        }
+    }
+    environment
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn scrub_gets_the_values_of_the_preview_and_none_of_the_project() {
+        let file: ComposeProject = from_value(json!({
+            "services": { "web": { "environment": { "BUCKET": "live" } }, "db": { "settings": { "managed": {} } } },
+            "variables": {
+                "KEY": { "generate": "hex" }, "PAY": { "stored": true }, "URL": { "url": "web" },
+                "DB": { "service": "db", "variable": "DATABASE_URL" }, "SAME": { "service": "web", "variable": "BUCKET" },
+            },
+            "values": { "PAY": "live" },
+            "previews": { "inherit": ["MAIL=MAIL_TEST"] },
+            "preview_environments": { "web": {
+                "BUCKET": "test", "KEY": "${{KEY}}", "PAY": "${{PAY}}", "URL": "${{URL}}/x", "DB": "${{DB}}", "MAIL": "${{MAIL}}", "SAME": "${{SAME}}",
+            } },
+        }))
+        .unwrap();
+        let values = from_value(json!({ "KEY": "new", "MAIL": "test" })).unwrap();
+        let found = preview_environment(&file, "web", &values, from_value(json!({ "web": "http://try" })).unwrap());
+        assert_eq!(
+            json!(found),
+            json!({ "BUCKET": "test", "KEY": "new", "PAY": "", "URL": "http://try/x", "MAIL": "test", "SAME": "test" })
+        );
+    }
 }

@@ -143,6 +143,11 @@ impl VolumeNames {
         (self.exists(&own) && self.exists(named) && !self.named.values().any(|taken| *taken == own)).then_some(own)
     }
 
+    /// Docker's name of a volume.
+    pub(super) fn identity_of(&self, volume: &str) -> Option<&String> {
+        self.named.iter().find(|(_, own)| *own == volume).map(|(identity, _)| identity)
+    }
+
     pub(super) fn exists(&self, volume: &str) -> bool {
         self.existing.contains(volume)
     }

@@ -28,7 +28,7 @@ impl<'a> Inputs<'a> {
     }
 
     /// Whether a volume has no directory yet.
-    fn is_new(self, volume: &str) -> bool {
+    pub(super) fn is_new(self, volume: &str) -> bool {
         let is_blank = |member: &Member| {
             VolumeName::of_app(&member.app.id, member.app.volume_for(volume))
                 .is_ok_and(|name| self.cluster.blank.contains(&name))
@@ -77,7 +77,7 @@ impl<'a> Inputs<'a> {
 
     /// Refuse a mount with which the service would not find the files that its user expects.
     fn check(self, mount: &ComposeVolume, location: &Location<'_>) -> Result<(), ApiError> {
-        let (service, source, root) = (self.service, mount.source.as_deref().unwrap_or_default(), location.root);
+        let (source, root) = (mount.source.as_deref().unwrap_or_default(), location.root);
         let mut current = self.member().and_then(Member::process).into_iter().flat_map(|(_, spec)| &spec.volumes);
         let old = current.find(|volume| volume.path == mount.path).and_then(|volume| volume.name.as_ref());
         let mut all = self.project.services.values().flat_map(|other| &other.volumes);
@@ -85,14 +85,12 @@ impl<'a> Inputs<'a> {
         let is_outside = is_directory(source) && !source.starts_with("./");
         let (text, hint) = match old.filter(|old| **old != location.volume && !self.is_new(old)) {
             Some(old) if self.volumes.displaced(mount).as_ref() == Some(old) => (
-                format!(
-                    "the volume {source} has the name of another, but service {service} has data of its own in {old}"
-                ),
+                format!("the volume {source} has the name of another, but this service has data of its own in {old}"),
                 format!("give {source} a name of its own to keep that data, or mount the other key instead"),
             ),
             // The path may come from a variable such as HOME, which differs between machines.
             Some(old) if is_outside && is_new && old.starts_with(&format!("{DIRECTORY}-")) => (
-                format!("{} of service {service} is the volume {old}, but {source} would be a new one", mount.path),
+                format!("{} is the volume {old}, but {source} would be a new one", mount.path),
                 "use the path of the first deployment; to start again, deploy once without this mount".into(),
             ),
             _ if mount.has_files
@@ -199,10 +197,8 @@ fn refuse_hiding(cluster: &Cluster, service: &str, own: &ComposeService) -> Resu
             && own.files.as_ref().is_some_and(|files| files.paths.contains(&volume.path))
     };
     let Some(volume) = current.and_then(|(_, spec)| spec.volumes.iter().find(is_hidden)) else { return Ok(()) };
-    let text = format!(
-        "{} of service {service} is a persistent volume, but its local directory has files, which would hide it",
-        volume.path
-    );
+    let text =
+        format!("{} is a persistent volume, but its local directory has files, which would hide it", volume.path);
     Err(ApiError::new(Code::Conflict, text).hint(
         "to keep the volume, empty the local directory or list it under x-slipway.copy; to mount the files instead, deploy once without this mount",
     ))

@@ -2,12 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use controller_core::compose::{Address, Cluster, Member, Next, Step, Target, app_name, down, mounted, plan};
+use controller_core::compose::{
+    Address, Cluster, Command, Member, Next, Plan, Step, Target, app_name, baseline, down, mounted, plan,
+};
 use serde_json::{from_value, json};
 use stdx::Rng;
-use types::app::{Image, ImageOrigin};
+use types::app::{Image, ImageOrigin, Release};
 use types::compose::{ComposeAction, ComposeDependency, ComposeProject, ComposeService, hosts};
+use types::project::{Baseline, Stage};
 use types::{ApiError, Fault};
+
+mod undo;
 
 const NAME: &str = "shop";
 
@@ -20,6 +25,10 @@ struct World {
     broken: BTreeSet<String>,
     /// The services that were deployed, in order.
     deployed: Vec<String>,
+    /// Every release that has run, by id.
+    releases: BTreeMap<String, Release>,
+    /// The state before the switch of the last run.
+    baseline: Option<Vec<Baseline>>,
     serial: u32,
 }
 
@@ -42,8 +51,13 @@ impl World {
             return;
         }
         if let Step::Deploy(target) = step {
-            self.check_start(project, service);
+            if !target.has_command() {
+                self.check_start(project, service);
+            }
             self.check_writers(project, service, target);
+        }
+        if *step == Step::Resume {
+            self.check_start(project, service);
         }
         let member = self.cluster.members.get_mut(service).unwrap();
         match step {
@@ -55,7 +69,24 @@ impl World {
             Step::Deploy(target) => {
                 assert!(!std::mem::replace(&mut member.is_busy, true), "{service} is deployed twice at once");
                 self.deploying.insert(service.to_owned(), (**target).clone());
+                if target.has_command() {
+                    member.command = Command::Running;
+                }
+                self.deployed.push(if target.has_command() {
+                    format!("command of {service}")
+                } else {
+                    service.to_owned()
+                });
+            }
+            Step::Resume => {
+                assert_eq!(std::mem::take(&mut member.command), Command::Passed);
                 self.deployed.push(service.to_owned());
+            }
+            Step::Restore(id, counts) => {
+                (member.app.release, member.release) = (Some(id.clone()), Some(self.releases[id.as_str()].clone()));
+                member.counts.clone_from(counts);
+                member.has_jobs = member.jobs() > 0;
+                self.deployed.push(format!("{service} goes back"));
             }
             other => panic!("unexpected {other:?}"),
         }
@@ -89,7 +120,14 @@ impl World {
     }
 
     fn finish_one(&mut self, rng: &mut Rng) {
-        let service = self.deploying.keys().nth(rng.index(self.deploying.len())).unwrap().clone();
+        let running = self.deploying.keys().filter(|service| self.cluster.members[*service].command != Command::Passed);
+        let running = Vec::from_iter(running.cloned());
+        let service = running[rng.index(running.len())].clone();
+        let member = self.cluster.members.get_mut(&service).unwrap();
+        if std::mem::take(&mut member.command) == Command::Running && !self.broken.contains(&service) {
+            member.command = Command::Passed;
+            return;
+        }
         let target = self.deploying.remove(&service).unwrap();
         self.serial += 1;
         let member = self.cluster.members.get_mut(&service).unwrap();
@@ -97,8 +135,11 @@ impl World {
         if self.broken.contains(&service) {
             return;
         }
-        let release =
-            target.release(from_value(json!({ "id": format!("r{}", self.serial), "app_id": member.app.id })).unwrap());
+        let release = target.release(
+            from_value(json!({ "id": format!("r{}", self.serial), "app_id": member.app.id, "version": self.serial }))
+                .unwrap(),
+        );
+        self.releases.insert(release.id.to_string(), release.clone());
         member.app.release = Some(release.id.clone());
         member.release = Some(release);
         member.counts = target.counts();
@@ -115,9 +156,23 @@ impl World {
             let image = Image::new(id.to_string(), format!("{:0>64}", id.as_str()).parse().unwrap(), ImageOrigin::File);
             self.cluster.images.insert(id.clone(), image);
         }
+        self.baseline = None;
+        self.follow(project, rng, actions_max, |cluster| plan(NAME, project, cluster).unwrap())
+    }
+
+    fn follow(
+        &mut self,
+        project: &ComposeProject,
+        rng: &mut Rng,
+        actions_max: usize,
+        plan: impl Fn(&Cluster) -> Plan,
+    ) -> End {
         let mut tried = BTreeSet::new();
         for _ in 0..actions_max {
-            let plan = plan(NAME, project, &self.cluster).unwrap();
+            let plan = plan(&self.cluster);
+            if self.baseline.is_none() && plan.next_with_phase(&tried).0.stage() == Stage::Switching {
+                self.baseline = Some(baseline(project, &plan, &self.cluster));
+            }
             for change in plan.services.iter().map(|service| &service.change) {
                 assert!(change.action != ComposeAction::Update || !change.changes.is_empty(), "{change:?}");
             }
@@ -479,7 +534,10 @@ fn mounts_that_would_lose_sight_of_data_are_refused() {
         &json!({ "x": { "volumes": [mount("x", "a").1] }, "y": { "volumes": [mount("y", "b").1] } }),
     ));
     let same = [("x", json!({ "source": "a", "name": "n" })), ("y", json!({ "source": "b", "name": "n" }))];
-    assert!(refusal(&world, &same).contains("service y has data of its own in b"));
+    assert!(
+        refusal(&world, &same)
+            .contains("service y: the volume b has the name of another, but this service has data of its own in b")
+    );
     world.converge(&with_mounts(&[mount("x", "/home/ann/data")]));
     assert!(refusal(&world, &[mount("x", "/root/data")]).contains("would be a new one"));
     let inner = ("z", json!({ "source": "/srv/app/db", "has_files": true }));
@@ -554,6 +612,12 @@ fn volume_gets_its_files_once_before_any_service_starts() {
     let owner = &world.cluster.members["b"];
     world.cluster.blank = mounted(&owner.app, owner.process().unwrap().1);
     assert!(matches!(plan(NAME, &project, &world.cluster).unwrap().next(&[].into()), Next::Fill(_)));
+}
+
+#[test]
+fn volume_with_a_name_of_its_own_gets_its_files_once() {
+    let project = with_mounts(&[("a", json!({ "source": "store", "name": "notes", "has_files": true }))]);
+    assert_eq!(World::default().converge(&project), ["files of store", "a"]);
 }
 
 #[test]

@@ -12,6 +12,8 @@ use crate::records::change::Caller;
 use crate::records::change::Change;
 use crate::records::ids::{id_taken, new_id};
 use crate::records::state::Controller;
+use types::Fault;
+use types::app::{App, Release};
 
 pub(crate) fn create(
     controller: &Controller,
@@ -32,6 +34,7 @@ pub(crate) fn create(
             return if is_same { Ok((Change::new(), known)) } else { Err(id_taken("deployment", id.as_str())) };
         }
         let release = controller.release_of(&app, &new.id)?.value;
+        refuse_project(controller, &app, &release)?;
         changes::shared_volumes::check_start(controller, &caller.principal, &app, &release)?;
         let (change, release) = match changes::releases::new::renewed(controller, caller, &app, &release, &new.how)? {
             Some(copy) => (copy.change, copy.release),
@@ -47,11 +50,26 @@ pub(crate) fn create(
             app,
             &release,
             id.clone(),
-            DeployRequest { how: &new.how, by: &caller.principal.name, made_from: None, undoes: None },
+            DeployRequest { how: &new.how, by: &caller.principal.name, made_from: None, awaits: None, undoes: None },
         )
     })?;
     log::info!(app:% = deployment.app, deployment:% = deployment.id, release:% = deployment.new_release;
         "deployment accepted");
     changes::garbage::hurry(controller, &deployment.app);
     Ok(deployment)
+}
+
+/// An earlier release of a project's own app changes no service, and may lack generated secrets.
+pub(crate) fn refuse_project(controller: &Controller, app: &App, release: &Release) -> Result<(), ApiError> {
+    let Some((project, current)) = types::compose::home_of(app).zip(app.release.as_ref()) else { return Ok(()) };
+    if release.version >= controller.release(current.as_str())?.value.version {
+        return Ok(());
+    }
+    let text = format!(
+        "v{} of app {} has only variables of the project {project}, and none of its services",
+        release.version, app.name
+    );
+    Err(Fault::Conflict
+        .error(text)
+        .hint(format!("`slipway project rollback --project-name {project}` takes all services back")))
 }

@@ -38,6 +38,10 @@ impl Queue {
         self.active.as_ref().or(waiting).map(|deployment| deployment.id.as_str())
     }
 
+    pub(crate) fn active(&self) -> Option<&Deployment> {
+        self.active.as_ref()
+    }
+
     /// The release that is still on its way and that the app will have when all of them are through.
     pub(crate) fn coming(&self) -> Option<&ReleaseId> {
         let active = self.active.as_ref().filter(|active| active.status != DeploymentStatus::RollingBack);

@@ -10,13 +10,15 @@ use os::clock::WallTime;
 use types::app::App;
 use types::datastore::{Datastore, MemberSlot, Status, View};
 use types::preview::{PreviewPhase, PreviewSleep};
-use types::{ApiError, AppId, Code, Fault};
+use types::{ApiError, AppId, Code, Fault, ProcessType};
 
 use crate::changes::datastores::preview::set_asleep;
 use crate::records::change::{By, Change};
 use crate::records::formations::{self, Counts};
 use crate::records::state::Controller;
 use crate::records::{apps, deployments, jobs, previews};
+use controller_core::compose;
+use types::compose::META_SERVICE;
 
 /// The time for which a request waits for a preview's datastores. It is below the timeouts of routers and API clients.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(25);
@@ -42,12 +44,44 @@ pub(crate) fn need_awake(controller: &Controller, app: &App) -> Result<(), ApiEr
     }
 }
 
-/// Start a preview's datastores, wait until they serve, and start its jobs.
+/// Start a preview's datastores, wait until they serve, and start its jobs. A service starts when those that it depends on are up, so
+/// that a request for it waits for them too.
 pub(crate) fn wake(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
+    let deadline = os::clock::now().after(WAKE_TIMEOUT);
     start_datastores(controller, id)?;
     wait_for_datastores(controller, id)?;
     let services = previews::services(&controller.store, id)?;
-    services.iter().map(|service| &service.id).chain([id]).try_for_each(|id| start_jobs(controller, id))
+    let mut asleep = Vec::from_iter(services.iter().filter(|service| service.is_sleeping_preview()));
+    let mut start_ready = || -> Result<bool, ApiError> {
+        for service in asleep.clone() {
+            if has_dependencies_up(controller, service, &services)? {
+                start_jobs(controller, &service.id)?;
+                asleep.retain(|other| other.id != service.id);
+            }
+        }
+        Ok(asleep.is_empty())
+    };
+    // After the deadline or an error, the others start all the same.
+    os::clock::wait_for(deadline.since(os::clock::now()), || if start_ready() == Ok(false) { None } else { Some(()) });
+    asleep.iter().map(|service| &service.id).chain([id]).try_for_each(|id| start_jobs(controller, id))
+}
+
+fn has_dependencies_up(controller: &Controller, app: &App, services: &[App]) -> Result<bool, ApiError> {
+    let is_needed = |other: &&App| {
+        other.meta.get(META_SERVICE).is_some_and(|name| compose::dependencies(app).any(|needed| needed == name))
+    };
+    for other in services.iter().filter(is_needed) {
+        let (other, preview) = previews::get(&controller.store, &other.id)?;
+        let jobs = jobs::of_app(controller, &other, false)?;
+        let release = other.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
+        let formation = release.map(|row| controller.formation(&other, &row.value)).transpose()?.flatten();
+        let mut wanted = formation.iter().flat_map(|row| &row.value.processes).filter(|(_, count)| **count > 0);
+        let is_up = |kind: &ProcessType| jobs.iter().any(|job| job.process_type == *kind && job.state == "up");
+        if preview.sleep.is_some() || !wanted.all(|(kind, _)| is_up(kind)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn start_jobs(controller: &Controller, id: &AppId) -> Result<(), ApiError> {

@@ -22,6 +22,7 @@ pub(crate) fn choose(
     let ((app, release), _) = controller.writer.commit(caller, || {
         let mut app = controller.app(app)?.value;
         let release = controller.release_of(&app, release)?.value;
+        changes::deployments::new::refuse_project(controller, &app, &release)?;
         changes::shared_volumes::check_start(controller, &caller.principal, &app, &release)?;
         if let Some(active) = ACTIVE_DEPLOYMENTS.get(&controller.store, &[app.id.as_str()])? {
             return Err(deployment_under_way(&app, active.value.as_str()));

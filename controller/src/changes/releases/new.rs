@@ -157,7 +157,19 @@ fn files(new: &NewRelease, before: Option<&Release>) -> Map {
 
 /// Returns the app too. The values of the release are sealed.
 pub(crate) fn create(controller: &Controller, caller: &Caller, new: &NewRelease) -> Result<(App, Release), ApiError> {
-    create_from(controller, caller, new, Origin::Client)
+    create_from(controller, caller, new, Origin::Client, None)
+}
+
+/// Create and deploy the release of a project's service. `copy_of` is the release that it goes back to, and `awaits` the deployment of
+/// the project for which it pauses after its release command.
+pub(crate) fn of_service(
+    controller: &Controller,
+    caller: &Caller,
+    new: &NewRelease,
+    copy_of: Option<u64>,
+    awaits: Option<&str>,
+) -> Result<Release, ApiError> {
+    Ok(create_from(controller, caller, new, copy_of.map_or(Origin::Client, Origin::Rollback), awaits)?.1)
 }
 
 /// Whether a request repeats one whose release exists.
@@ -167,7 +179,7 @@ pub(crate) fn is_repeated(controller: &Controller, new: &NewRelease) -> Result<b
 
 /// Create the release of an imported app.
 pub(crate) fn import(controller: &Controller, caller: &Caller, new: &NewRelease) -> Result<(App, Release), ApiError> {
-    create_from(controller, caller, new, Origin::Import)
+    create_from(controller, caller, new, Origin::Import, None)
 }
 
 fn create_from(
@@ -175,6 +187,7 @@ fn create_from(
     caller: &Caller,
     new: &NewRelease,
     origin: Origin,
+    awaits: Option<&str>,
 ) -> Result<(App, Release), ApiError> {
     if new.app_id.is_empty() {
         return Err(ApiError::invalid("app_id", "is required: the name or id of the app"));
@@ -199,7 +212,7 @@ fn create_from(
         if !new.deploy {
             return Ok((change, (app, release)));
         }
-        let asked = DeployRequest { how: &new.how, by: &caller.principal.name, made_from, undoes: None };
+        let asked = DeployRequest { how: &new.how, by: &caller.principal.name, made_from, awaits, undoes: None };
         let (change, _) = deployments::begin(controller, change, app.clone(), &release, deployment.clone(), asked)?;
         Ok((change, (app, release)))
     })?;

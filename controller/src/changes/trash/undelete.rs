@@ -275,7 +275,8 @@ fn restore_attachment(target: &Target<'_>, id: &ResourceId, linked: Vec<types::A
             return Ok(Noted::default());
         }
         let is_allowed = permissions::may_shared(controller, grant, Role::AppAdmin, &resource.apps)?;
-        resource.apps.push(app.id.clone());
+        let position = if controller_core::compose::is_managed(app) { 0 } else { resource.apps.len() };
+        resource.apps.insert(position, app.id.clone());
         resource.linked.extend(linked);
         if is_allowed {
             let notes = Vec::from_iter(stale_variables(controller, app, &resource)?);

@@ -22,6 +22,7 @@ use crate::changes::routes::certificates;
 use crate::records::index::Lookup;
 use crate::records::permissions;
 use crate::records::state::Controller;
+use controller_core::compose::META_MANAGED;
 
 const COUNT_DEFAULT: u64 = 25;
 const COUNT_MAX: u64 = 100;
@@ -78,7 +79,7 @@ fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Opt
     // Metadata can be large.
     let slim = |mut app: App| {
         let is_selected = is_selected(&app);
-        app.meta.retain(|key, _| [META_PROJECT, META_SERVICE, META_ENVIRONMENT].contains(&key.as_str()));
+        app.meta.retain(|key, _| [META_PROJECT, META_SERVICE, META_ENVIRONMENT, META_MANAGED].contains(&key.as_str()));
         is_selected.then_some(app)
     };
     let (apps, deploying, formations) = match call.query("app") {
@@ -125,6 +126,7 @@ fn matching(controller: &Controller, call: &Call) -> Result<Vec<(AppSummary, Opt
             project: app.meta.get(META_PROJECT).cloned(),
             service: app.meta.get(META_SERVICE).cloned(),
             environment: app.meta.get(META_ENVIRONMENT).cloned(),
+            managed: app.meta.get(META_MANAGED).cloned(),
         };
         (summary, app.release.clone())
     };
@@ -143,12 +145,34 @@ fn complete(
         summary.state = AppState::New;
     }
     summary.version = release.map(|release| release.version);
+    if summary.managed.is_some() {
+        add_datastore(controller, &mut summary)?;
+    }
     summary.deployment = crate::records::deployments::latest(store, &summary.id)?.map(|latest| DeploymentSummary {
         status: latest.status,
         created_by: latest.created_by,
         created_at: latest.created_at,
     });
     Ok(summary)
+}
+
+/// Gives a managed service the state of its datastore.
+fn add_datastore(controller: &Controller, summary: &mut AppSummary) -> Result<(), ApiError> {
+    let resources = crate::records::resources::of_app(&controller.store, &summary.id)?;
+    let own = resources.iter().find(|row| row.value.apps.first() == Some(&summary.id));
+    let Some(view) = own.map(|row| api::datastore::view(&controller.store, &row.id)).transpose()?.flatten() else {
+        summary.managed = None;
+        return Ok(());
+    };
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    (summary.up, summary.desired, summary.version) = (count(view.members.len()), count(view.wanted.seats.len()), None);
+    summary.state = match view.serving() {
+        None if view.wanted.asleep => AppState::Sleeping,
+        None => AppState::Down,
+        Some(_) if summary.up < summary.desired => AppState::Degraded,
+        Some(_) => AppState::Up,
+    };
+    Ok(())
 }
 
 fn add_urls(controller: &Controller, apps: &mut [AppSummary]) -> Result<(), ApiError> {

@@ -30,7 +30,7 @@ use crate::endpoints::images::registries;
 use crate::records::change::{By, Change, json, now_text};
 use crate::records::cluster::retention;
 use crate::records::state::Controller;
-use crate::records::{connections, routes, secrets};
+use crate::records::{connections, projects, routes, secrets};
 
 /// Bytes that are sent at once.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -254,6 +254,7 @@ impl Walk<'_> {
         if let Some(record) = crate::records::github::opened(self.controller)? {
             self.add(&BackupObject::GithubApp(Box::new(record)))?;
         }
+        self.revisions(&existing)?;
         apps.iter().try_for_each(|app| self.work(app))?;
         for record in oldest_first(self.store, &api::objects::CONNECTIONS)? {
             if existing.contains(&record.app) {
@@ -265,6 +266,28 @@ impl Walk<'_> {
             }
         }
         Ok(layers)
+    }
+
+    /// The revisions of the projects that have one of these apps.
+    fn revisions(&mut self, existing: &BTreeSet<AppId>) -> Result<(), ApiError> {
+        if self.call.number("format")? < Some(types::host::REVISIONS_FORMAT.into()) {
+            return Ok(());
+        }
+        for record in oldest_first(self.store, &api::objects::PROJECTS)? {
+            if record.apps.is_disjoint(existing) {
+                continue;
+            }
+            for revision in projects::revisions(self.store, &record.name)? {
+                if let Some(file) = projects::file(self.controller, self.store, &record.name, revision.number)? {
+                    self.add(&BackupObject::Revision {
+                        project: record.name.clone(),
+                        revision: revision.into(),
+                        file: file.into(),
+                    })?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The artifacts of releases, and all images.

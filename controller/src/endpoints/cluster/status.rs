@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::cell::{HOSTS, LEADERS};
-use api::controller::{Status, StatusDetail};
+use api::controller::{Capability, Status, StatusDetail};
 use api::overview::ClusterStatus;
 use rpc_server::serve::Call;
 use stdx::IntoTree as _;
@@ -54,6 +54,7 @@ pub(crate) fn health(controller: &Controller) -> Result<Status, ApiError> {
             https_port: controller.https_port,
             ssh_port: controller.ssh_port,
             leader,
+            capabilities: Capability::ALL.map(|one| one.name().to_owned()).into(),
         },
     })
 }

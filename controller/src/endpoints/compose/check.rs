@@ -71,7 +71,20 @@ fn plan_for(
     if let Some(service) =
         plan.services.iter().find(|service| !service.steps.iter().all(|(_, step)| step.role() == Role::AppDeploy))
     {
-        let text = format!("service {} needs changes to its app, routes or links", service.change.service);
+        let step = service.steps.iter().map(|(_, step)| step).find(|step| step.role() != Role::AppDeploy);
+        let change = match step {
+            Some(Step::Create(_)) => "to be created".to_owned(),
+            Some(Step::Adopt(_)) => "to join the project".to_owned(),
+            Some(Step::Remove) => "to be deleted".to_owned(),
+            Some(Step::Set(item) | Step::Unset(item)) => format!("a change of its {}", item.key()),
+            Some(Step::Publish(_) | Step::Unpublish(_)) => "a change of its routes".to_owned(),
+            Some(Step::Configure(_)) => "a change of its names or links".to_owned(),
+            _ => "a change of its datastores".to_owned(),
+        };
+        let text = match service.change.service.as_str() {
+            types::compose::HOME => format!("the project's own app {} needs {change}", service.change.app),
+            name => format!("service {name} needs {change}"),
+        };
         permissions::has_role(call.by(), Role::AppAdmin)
             .and_then(|()| role(call, cluster, Role::AppAdmin))
             .map_err(|error| ApiError { message: format!("{text}: {}", error.message), ..error })?;

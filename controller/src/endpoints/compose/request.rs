@@ -1,7 +1,7 @@
 //! Turns a request into the project that is run: confined if it is for a preview, and with the code that it takes from another.
 
 use api::controller::READS_EXTENSION;
-use api::objects::ARTIFACTS;
+use api::objects::{ARTIFACTS, RELEASES};
 use controller_core::compose::{self, Cluster, Member, Plan};
 use data_encoding::HEXLOWER;
 use rpc_server::serve::Call;
@@ -19,13 +19,15 @@ use crate::endpoints::releases::promotion::embedded;
 use crate::operations::compose::observe;
 use crate::records::change::{self, By, Change, json};
 use crate::records::lookup::find_app_by_id;
-use crate::records::permissions;
 use crate::records::state::Controller;
+use crate::records::{permissions, projects};
+use types::project::{REVISIONS_MAX, Reuse};
 
 /// A request that has passed all checks.
 pub(super) struct Request {
     pub(super) project: ComposeProject,
     pub(super) plan: Plan,
+    pub(super) cluster: Cluster,
     /// The id of the plan.
     pub(super) id: String,
     /// The call whose permissions the run has.
@@ -39,7 +41,11 @@ impl Request {
         let name = call.param(0);
         let members = observe::cluster(controller, name, None)?;
         check::role(call, &members, Role::AppDeploy)?;
-        check_client(call, asked, &members)?;
+        let stored = asked.reuses.map(|how| reuse(controller, (name, &members), how)).transpose()?;
+        let asked = match stored {
+            Some(stored) => &ComposeProject { expects: asked.expects.clone(), ..stored },
+            None => check_client(call, asked, &members).map(|()| asked)?,
+        };
         let group = members.home().map(|home| &home.app).filter(|app| app.preview.is_some());
         let (mut project, mut notes, author) = match group.zip(members.preview()) {
             Some((group, preview)) => {
@@ -77,13 +83,41 @@ impl Request {
         if expected.is_some_and(|expected| expected != id) {
             let text = format!("the plan is stale: project {name} or its files have changed since it was made");
             return Err(
-                ApiError::new(Code::PreconditionFailed, text).hint("review the new one: slipway compose up --dry-run")
+                ApiError::new(Code::PreconditionFailed, text).hint("review the new one: slipway project up --dry-run")
             );
         }
         harms::project::describe(controller, &author, (&project, &cluster), &mut plan)?;
         let findings = harms::project::of_plan(controller, &author, &cluster, &plan)?;
-        Ok(Request { project, plan, id, author, findings })
+        Ok(Request { project, plan, cluster, id, author, findings })
     }
+}
+
+/// The request that deploys a stored revision.
+fn reuse(controller: &Controller, (name, cluster): (&str, &Cluster), how: Reuse) -> Result<ComposeProject, ApiError> {
+    let store = &controller.store;
+    let Some(record) = projects::of(store, name, cluster)? else {
+        let error = Fault::NoReleaseBefore.error(format!("project {name:.100} has no revision"));
+        return Err(error.hint("each deployment of the project records one"));
+    };
+    let number = if let Reuse::Rollback(number) = how { number } else { record.revision };
+    let revision = projects::revision(store, name, number)?.ok_or_else(|| {
+        let error = Fault::ReleaseNotFound.error(format!("project {name} has no revision {number}"));
+        error.hint(format!("`slipway project releases --project-name {name}` lists the last {REVISIONS_MAX}"))
+    })?;
+    let file = projects::file(controller, store, name, number)?.ok_or_else(|| {
+        let text = format!("the key that sealed the file of revision {number} is lost");
+        ApiError::new(Code::SecretKeyMissing, text).hint("deploy its files again")
+    })?;
+    let request = compose::reuse(how, (&revision, file), cluster)?;
+    for (service, id) in request.services.iter().filter_map(|(service, spec)| Some((service, spec.release.as_ref()?))) {
+        if RELEASES.get(store, &[id.as_str()])?.is_none() {
+            let text = format!("the release that service {service} had in revision {number} was deleted");
+            return Err(Fault::ReleaseNotFound.error(text).hint(
+                "choose a later revision, or deploy its files again; `slipway releases keep` sets how many are kept",
+            ));
+        }
+    }
+    Ok(request)
 }
 
 /// An earlier client ignores `x-slipway`, so its request would remove those settings and empty the secrets.
@@ -154,7 +188,7 @@ fn promote(
         let names = embedded::find(controller, &member.app, release, target.and_then(|one| one.release.clone()))?.names;
         let mut own = vec![format!("gets the code of {} v{}", member.app.name, release.version)];
         own.extend((!names.is_empty()).then(|| {
-            format!("warning: that code has built in the {} of {source}; `slipway compose up` builds it with this project's", names.join(", "))
+            format!("warning: that code has built in the {} of {source}; `slipway project up` builds it with this project's", names.join(", "))
         }));
         notes.insert(service.clone(), own);
     }

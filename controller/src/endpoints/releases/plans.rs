@@ -50,7 +50,7 @@ pub(crate) fn plan(controller: &Controller, call: &Call, new: &NewPlan) -> Resul
     };
     let id = DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id");
     let how = new.release.as_ref().map_or_else(HowToDeploy::default, |new| new.how.clone());
-    let asked = DeployRequest { how: &how, by: &call.by().name, made_from: None, undoes: None };
+    let asked = DeployRequest { how: &how, by: &call.by().name, made_from: None, awaits: None, undoes: None };
     let deployment = deployments::planned(controller, &app, &release, id, &asked)?;
     let steps = rehearse(&records::deployments::order(&app, &deployment, &release, &controller.artifacts(&release)?));
     let old = current.map(|current| secrets::open(controller, current)).transpose()?;

@@ -333,7 +333,7 @@ fn restart(
         app,
         &new,
         id,
-        DeployRequest { how: &how, by: &call.by().name, made_from: None, undoes: None },
+        DeployRequest { how: &how, by: &call.by().name, made_from: None, awaits: None, undoes: None },
     )?
     .0)
 }

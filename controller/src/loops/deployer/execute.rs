@@ -309,13 +309,14 @@ impl Act<'_> {
         Ok(after)
     }
 
-    /// The watch over a deployment that has replaced a running, older release. The platform's own apps and Compose services have
-    /// their releases chosen elsewhere.
+    /// The watch over a deployment that has replaced a running, older release. The platform's own apps have their releases chosen
+    /// elsewhere, and a service without a restart policy may be meant to exit.
     fn watch(&self, ended: &Deployment) -> Option<Watch> {
         let Subject { app, new: (new, _), old, .. } = self.subject;
         let (old, _) = old.as_ref().filter(|_| ended.old_processes.values().any(|count| *count > 0))?;
-        let is_managed =
-            app.is_system() || app.datastore().is_some() || new.processes.values().any(|spec| spec.container.is_some());
+        let mut containers = new.processes.values().filter_map(|spec| spec.container.as_ref());
+        let may_exit = containers.any(|container| container.restart != types::container::Restart::Always);
+        let is_managed = app.is_system() || app.datastore().is_some() || may_exit;
         let seconds = ended.rollout.watch_s.unwrap_or(WATCH_SECS);
         let is_forward = old.original_version() < new.original_version();
         let is_watched = ended.error.is_none() && seconds > 0 && is_forward && !is_managed;

@@ -62,6 +62,9 @@ pub(super) struct Context<'a> {
     pub(super) tell: &'a SyncSender<Message>,
 }
 
+/// The author of the pause after a release command.
+const PAUSED_BY_PROJECT: &str = "the deployment of its project";
+
 fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
@@ -175,6 +178,9 @@ impl Running {
             }
             let now = os::clock::now();
             let observed = self.observe(context, now);
+            if self.pause_after_command(context, &observed)? {
+                continue;
+            }
             let warms_up = &self.record.progress.warms_up;
             if let Some(failure) = observed.failures.iter().find(|one| warms_up.contains(&one.process_type)) {
                 self.conflict
@@ -191,6 +197,25 @@ impl Running {
             }
         }
         self.note(context)
+    }
+
+    /// Pause a deployment that is part of a project's, once its release command has succeeded. Returns whether it did.
+    fn pause_after_command(&mut self, context: &Context<'_>, observed: &Observed) -> Result<bool, ApiError> {
+        let progress = &self.record.progress;
+        let has_passed = matches!(observed.command, Command::Over)
+            && progress.command.as_ref().is_some_and(|command| command.state == CommandState::Asked);
+        if progress.awaits.is_none() || !has_passed || self.record.status == DeploymentStatus::RollingBack {
+            return Ok(false);
+        }
+        let mut after = self.record.clone();
+        let progress = &mut after.progress;
+        progress.command.iter_mut().for_each(|command| command.state = CommandState::Done);
+        (progress.step_ms, progress.all_ms, progress.waiting) = (0, millis(observed.all), None);
+        progress.paused_by.get_or_insert_with(|| PAUSED_BY_PROJECT.to_owned());
+        progress.end(os::clock::wall().unix_millis());
+        self.act(context).note(&after)?;
+        (self.record, self.timed_at) = (after, os::clock::now());
+        Ok(true)
     }
 
     fn act<'a>(&'a self, context: &Context<'a>) -> execute::Act<'a> {

@@ -126,7 +126,8 @@ fn undo(controller: &Controller, row: &Row<Watch>, failed: &Deployment, reason: 
     let hurried = RolloutChange { canary: Some(Vec::new()), settle_s: Some(0), ..RolloutChange::default() };
     let how = HowToDeploy { rollout: Some(hurried), ..HowToDeploy::default() };
     let id = DeploymentId::parse(&uuid_of(&format!("{}/undo", failed.id))).expect("a UUID is an id");
-    let request = DeployRequest { how: &how, by: BY, made_from: None, undoes: Some((failed.id.clone(), notes)) };
+    let request =
+        DeployRequest { how: &how, by: BY, made_from: None, awaits: None, undoes: Some((failed.id.clone(), notes)) };
     Ok(begin(controller, tell(change, &failed), subject.app.clone(), old, id, request)?.0)
 }
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use api::cell::LINKS;
 use api::controller::{
-    CURRENT, ComposeStarted as Started, HowToDeploy, NewApp, NewArtifact, NewRelease, NewResourceOperation, NewRoute,
-    NewScale,
+    CURRENT, ComposeStarted as Started, HowToDeploy, NewApp, NewArtifact, NewDeployment, NewRelease,
+    NewResourceOperation, NewRoute, NewScale,
 };
 use controller_core::compose::{
-    Address, BuildOrder, Cluster, Item, Member, NewDatabase, Settings, Step, Target, rollout,
+    self, Address, BuildOrder, Cluster, Item, Member, NewDatabase, Settings, Step, Target, rollout,
 };
 use controller_core::validate;
 use serde_json::json;
@@ -20,10 +20,10 @@ use types::provider::Provider;
 use types::resource_operation::ResourceAction;
 use types::rollout::RolloutChange;
 use types::route::{Policy, Route, RouteKind};
-use types::{ApiError, AppName, Code, Fault, ResourceId};
+use types::{ApiError, AppName, Code, Fault, ReleaseId, ResourceId};
 
 use super::items::{self, Items};
-use super::{accounts, copy, harms, homes, secrets};
+use super::{accounts, commands, copy, harms, homes, secrets};
 use crate::changes::formations::scale;
 use crate::changes::images::artifacts;
 use crate::changes::resources::attachment::{self, Attachment};
@@ -32,6 +32,7 @@ use crate::changes::{self, links, previews, releases, trash};
 use crate::limits::LINKS_MAX;
 use crate::records::change::Caller;
 use crate::records::change::{self, Change, now_text};
+use crate::records::formations::Counts;
 use crate::records::jobs::template::service_name;
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
@@ -44,6 +45,8 @@ const GENERATED_DIGITS: u32 = 128;
 pub(super) struct Executor<'a> {
     pub(super) controller: &'a Controller,
     pub(super) caller: &'a Caller,
+    /// The id of the project's deployment, for which deployments pause after their release commands.
+    pub(super) run: Option<&'a str>,
 }
 
 pub(crate) fn of_service(service: &str, error: ApiError) -> ApiError {
@@ -126,7 +129,7 @@ impl Executor<'_> {
     }
 
     fn take(self, cluster: &Cluster, change: &ComposeChange, step: &Step) -> Result<Option<Started>, ApiError> {
-        let Executor { controller, caller } = self;
+        let Executor { controller, caller, .. } = self;
         if let Step::Create(meta) = step {
             return match cluster.home().filter(|home| home.app.preview.is_some()) {
                 Some(home) => {
@@ -146,6 +149,9 @@ impl Executor<'_> {
                 check_adoption(caller, app)?;
                 self.change_app(app, |app| {
                     app.meta.extend(meta.clone());
+                    if !meta.contains_key(compose::META_APP) {
+                        app.meta.remove(compose::META_APP);
+                    }
                     Ok(Change::new())
                 })?;
             }
@@ -165,6 +171,8 @@ impl Executor<'_> {
             Step::Attach(id) => drop(attachment::attach(controller, caller, attachment_of(cluster, id, app))?),
             Step::Detach(id) => drop(attachment::detach(controller, caller, attachment_of(cluster, id, app))?),
             Step::Deploy(target) => return self.deploy(member, change, target).map(Some),
+            Step::Resume => commands::resume(controller, caller, app)?,
+            Step::Restore(release, counts) => return self.restore(app, release, counts).map(Some),
             Step::Scale(counts) => {
                 let new = NewScale { new_processes: counts.clone(), ..NewScale::default() };
                 scale::set(controller, caller, app.id.as_str(), CURRENT, &new)?;
@@ -282,7 +290,7 @@ impl Executor<'_> {
     }
 
     fn deploy(self, member: &Member, change: &ComposeChange, target: &Target) -> Result<Started, ApiError> {
-        let Executor { controller, caller } = self;
+        let Executor { controller, caller, .. } = self;
         let current =
             member.release.as_ref().map(|release| controller.artifacts(release)).transpose()?.unwrap_or_default();
         let mut target = target.clone();
@@ -298,6 +306,13 @@ impl Executor<'_> {
             target.env.insert(name.clone(), secrets::generate(SecretFormat::Hex, GENERATED_DIGITS));
         }
         let (artifacts, processes) = target.code();
+        let mut rollout = RolloutChange::default();
+        if !target.is_exclusive() && target.native.is_none() {
+            rollout.share_volumes = Some(true);
+        }
+        if target.copy_of.is_some() {
+            rollout.canary = Some(Vec::new());
+        }
         let new = NewRelease {
             app_id: member.app.id.to_string(),
             artifacts: artifacts.iter().chain(files.as_ref().map(|files| &files.id)).map(ToString::to_string).collect(),
@@ -305,20 +320,33 @@ impl Executor<'_> {
             files: Some(target.secret_paths.clone()),
             meta: target.meta.clone(),
             processes,
-            description: format!("compose up{reasons}"),
+            description: match target.copy_of {
+                Some(version) => format!("rollback of the project, to the code of v{version}"),
+                None => format!("compose up{reasons}"),
+            },
             expects: Some(member.app.release.as_ref().map(ToString::to_string).unwrap_or_default()),
             deploy: true,
-            how: HowToDeploy {
-                scale: target.counts(),
-                rollout: (!target.is_exclusive() && target.native.is_none())
-                    .then(|| RolloutChange { share_volumes: Some(true), ..RolloutChange::default() }),
-                ..HowToDeploy::default()
-            },
+            how: HowToDeploy { scale: target.counts(), rollout: Some(rollout), ..HowToDeploy::default() },
             ..NewRelease::default()
         };
         homes::settle(&controller.store, &member.app, &target)?;
-        let (_, release) = releases::new::create(controller, caller, &new)?;
+        let awaits = if target.has_command() { self.run } else { None };
+        let release = releases::new::of_service(controller, caller, &new, target.copy_of, awaits)?;
         Ok(Started::Deployment(release.id, release.version))
+    }
+
+    /// Deploy the release that a service had before.
+    fn restore(self, app: &App, release: &ReleaseId, counts: &Counts) -> Result<Started, ApiError> {
+        let earlier = self.controller.release(release.as_str())?.value;
+        let mut scale = counts.clone();
+        scale.retain(|kind, _| {
+            earlier.processes.contains_key(kind) && compose::is_long_running(kind) && !app.wake.contains_key(kind)
+        });
+        let rollout = RolloutChange { canary: Some(Vec::new()), ..RolloutChange::default() };
+        let how = HowToDeploy { scale, rollout: Some(rollout), ..HowToDeploy::default() };
+        let new = NewDeployment { id: release.to_string(), deployment: String::new(), how };
+        let deployment = changes::deployments::new::create(self.controller, self.caller, app.id.as_str(), &new)?;
+        Ok(Started::Deployment(deployment.new_release, earlier.version))
     }
 
     /// The artifact with a service's mounted files.

@@ -2,7 +2,7 @@
 
 use api::cell::{ENDED, LINKS};
 use api::objects::{APP_NAMES, ARTIFACTS, RELEASES};
-use controller_core::compose::{self, Cluster, Member, is_member};
+use controller_core::compose::{self, Cluster, Command, Member, is_member};
 use stdx::IntoTree as _;
 use types::app::{App, Deployment, Map, Release};
 use types::compose::{ComposeProject, HOME, META_PROJECT};
@@ -10,7 +10,7 @@ use types::host::EndCause;
 use types::job::DownReason;
 use types::{ApiError, AppId, AppName, ReleaseId, VolumeName};
 
-use super::{copy, items};
+use super::{commands, copy, items};
 use crate::changes::deployments::queue;
 use crate::changes::exits;
 use crate::records::deployments;
@@ -23,6 +23,11 @@ use crate::records::{jobs, secrets, trash};
 pub(crate) fn is_busy(controller: &Controller, app: &App) -> Result<bool, ApiError> {
     let is_operating = operation::of_app(&controller.store, &app.id)?.iter().any(|one| !one.phase.is_final());
     Ok(is_operating || queue::of(controller, app)?.first().is_some() || exits::is_pending(controller, &app.id)?)
+}
+
+/// The state of the release command of an app's deployment, if that pauses for its project.
+pub(super) fn command(controller: &Controller, app: &App) -> Result<Command, ApiError> {
+    Ok(queue::of(controller, app)?.active().map_or(Command::None, commands::state))
 }
 
 /// Whether a job of the app's service is on a host and has not exited.
@@ -77,6 +82,23 @@ fn strangers(
     Ok(found)
 }
 
+/// Give the app of a dropped service to the new service that names it. Returns the old name of each such service.
+fn rename(project: &ComposeProject, members: &mut [(String, App)]) -> Map {
+    let mut renamed = Map::new();
+    for (service, spec) in &project.services {
+        if members.iter().any(|(known, _)| known == service) {
+            continue;
+        }
+        let is_dropped =
+            |old: &String| old != HOME && !project.services.contains_key(old) && !project.disabled.contains(old);
+        let is_named = |app: &App| spec.settings.app.as_ref() == Some(&app.name);
+        if let Some((old, _)) = members.iter_mut().find(|(old, app)| is_dropped(old) && is_named(app)) {
+            renamed.insert(service.clone(), std::mem::replace(old, service.clone()));
+        }
+    }
+    renamed
+}
+
 /// With a `request`, the values of variables are opened, and its images and the apps' settings are read too.
 pub(crate) fn cluster(
     controller: &Controller,
@@ -86,11 +108,14 @@ pub(crate) fn cluster(
     let store = &controller.store;
     let mut found = members(controller, name)?;
     let count = found.len();
+    let renamed = request.map(|project| rename(project, &mut found)).unwrap_or_default();
     found.extend(request.map(|project| strangers(controller, name, project, &found)).transpose()?.unwrap_or_default());
     // Before everything else: an app that is not busy then has the result of its last deployment.
     let mut apps = Vec::new();
     for (index, (service, app)) in found.into_iter().enumerate() {
-        apps.push((service, is_busy(controller, &app)?, app.id, index >= count));
+        let is_busy = is_busy(controller, &app)?;
+        let command = if is_busy { command(controller, &app)? } else { Command::None };
+        apps.push((service, (is_busy, command), app.id, index >= count));
     }
     let mut volumes = Vec::new();
     for (_, _, id, _) in &apps {
@@ -98,7 +123,7 @@ pub(crate) fn cluster(
         volumes.extend(homes.map(|(name, row)| (name, row.value)));
     }
     let mut cluster = Cluster::default();
-    for (service, is_busy, id, is_stranger) in apps {
+    for (service, (is_busy, command), id, is_stranger) in apps {
         let Some(app) = find_app_by_id(store, &id)?.map(|row| row.value) else { continue };
         let cache = VolumeName::build_cache(&id).ok();
         let own = volumes.iter().filter(|(volume, _)| volume.is_of(&id) && Some(volume) != cache.as_ref());
@@ -107,7 +132,13 @@ pub(crate) fn cluster(
         cluster.blank.extend(own.clone().filter(|(_, home)| home.blank).map(|(volume, _)| volume.clone()));
         let names =
             own.map(|(volume, _)| volume.within(&id).to_owned()).filter(|name| !name.starts_with("build-cache"));
-        let mut member = Member { is_busy, volumes: names.into_set(), ..member(controller, app, request.is_some())? };
+        let mut member = Member {
+            is_busy,
+            command,
+            renamed_from: renamed.get(&service).cloned(),
+            volumes: names.into_set(),
+            ..member(controller, app, request.is_some())?
+        };
         member.is_late = !member.volumes.is_empty() && left_running(controller, &member)?.is_some();
         member.stranger =
             is_stranger.then(|| items::own_route(controller, &member.app)).transpose()?.map(|route| route.is_some());
@@ -134,6 +165,20 @@ pub(crate) fn cluster(
             let deleted = trash::select(store, |record| record.app.as_ref().is_some_and(|one| is_home(&one.app)))?;
             cluster.deleted_home = deleted.into_iter().find_map(|row| Some(row.value.app?.app.name));
         }
+        let is_missing = |service: &String| {
+            project.services.contains_key(service)
+                && cluster.members.get(service).is_none_or(|member| member.database().is_none())
+        };
+        if count > 0
+            && project.services.iter().any(|(service, spec)| {
+                is_missing(service) && (spec.settings.managed.is_some() || !cluster.members.contains_key(service))
+            })
+        {
+            let is_meant = |app: &App| compose::is_managed(app) && is_member(name, app).is_some_and(is_missing);
+            let deleted = trash::select(store, |record| record.app.as_ref().is_some_and(|one| is_meant(&one.app)))?;
+            let apps = deleted.into_iter().filter_map(|row| Some(row.value.app?.app));
+            cluster.deleted = apps.filter_map(|app| Some((is_member(name, &app)?.clone(), app.name))).collect();
+        }
         items::observe(controller, name, project, &mut cluster)?;
     }
     Ok(cluster)
@@ -152,18 +197,39 @@ pub(super) fn member(controller: &Controller, app: App, is_opened: bool) -> Resu
         release,
         ..Member::new(app)
     };
-    if !is_opened {
-        return Ok(member);
-    }
     let applied = member.applied_id().filter(|id| member.app.release.as_ref().is_some_and(|own| own.as_str() != *id));
     let applied = applied.filter(|id| ReleaseId::parse(id).is_ok()).map(|id| RELEASES.get(store, &[id])).transpose()?;
     let applied = applied.flatten().map(|row| row.value).filter(|release| release.app_id == id);
+    member.is_rolled_back = match &applied {
+        Some(applied) => is_rolled_back(controller, &member, applied)?,
+        None => false,
+    };
+    if !is_opened {
+        return Ok(member);
+    }
     member.applied = applied.map(|release| secrets::open(controller, release)).transpose()?;
     member.release = member.release.take().map(|release| secrets::open(controller, release)).transpose()?;
     let sealed = std::mem::take(&mut member.resources).into_iter();
     member.resources = sealed.map(|one| secrets::open_resource(controller, one)).collect::<Result<_, _>>()?;
     member.copy = copy::state(controller, &member)?;
     Ok(member)
+}
+
+/// Whether an app has gone back to a release before `applied` since that ran. A later change of its settings keeps that code.
+fn is_rolled_back(controller: &Controller, member: &Member, applied: &Release) -> Result<bool, ApiError> {
+    let is_older = |release: &Release| release.original_version() < applied.original_version();
+    if member.release.as_ref().is_some_and(is_older) {
+        return Ok(true);
+    }
+    let all = deployments::of_app(controller, &member.app)?;
+    for deployment in all.iter().filter(|one| one.took_effect()).take_while(|one| one.new_release != applied.id) {
+        match RELEASES.get(&controller.store, &[deployment.new_release.as_str()])?.map(|row| row.value) {
+            Some(release) if release.original_version() == applied.original_version() => return Ok(false),
+            Some(release) if is_older(&release) => return Ok(all.iter().any(|one| one.new_release == applied.id)),
+            _ => {}
+        }
+    }
+    Ok(false)
 }
 
 /// Whether jobs of a release have ended by themselves, and all with status 0.

@@ -14,7 +14,7 @@ use crate::records::state::Controller;
 use crate::records::{self, apps};
 
 /// A random value.
-pub(super) fn generate(format: SecretFormat, length: u32) -> String {
+pub(crate) fn generate(format: SecretFormat, length: u32) -> String {
     let random = || {
         let mut byte = [0];
         os::entropy::fill(&mut byte);

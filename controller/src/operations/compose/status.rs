@@ -1,18 +1,24 @@
 //! The state of a project's services, for users.
 
-use controller_core::compose::Cluster;
-use types::ApiError;
+use controller_core::compose::{Cluster, Member};
 use types::compose::{ComposeAddress, ComposeStatus};
 use types::route::{Route, RouteKind};
+use types::{ApiError, ReleaseId};
 
 use super::observe::jobs_up;
 use crate::changes::routes;
 use crate::records::state::Controller;
+use api::objects::RELEASES;
+use types::project::Revision;
 
 /// The port of a web process type that has none of its own.
 const WEB_PORT: u16 = 8080;
 
-pub(crate) fn of(controller: &Controller, cluster: &Cluster) -> Result<Vec<ComposeStatus>, ApiError> {
+pub(crate) fn of(
+    controller: &Controller,
+    cluster: &Cluster,
+    latest: Option<&Revision>,
+) -> Result<Vec<ComposeStatus>, ApiError> {
     let domain = controller.domain()?;
     let mut all = Vec::new();
     for (service, member) in cluster.services() {
@@ -40,7 +46,14 @@ pub(crate) fn of(controller: &Controller, cluster: &Cluster) -> Result<Vec<Compo
             };
             Some(ComposeAddress { url, target: route.policy.target_port.or(port)? })
         };
+        let recorded = latest.and_then(|latest| latest.services.get(service)).filter(|one| one.app == member.app.id);
+        let is_recorded = match recorded.map(|one| one.release.as_ref()) {
+            Some(Some(release)) => is_running(controller, member, release)?,
+            found => found.is_some(),
+        };
         all.push(ComposeStatus {
+            revision: if is_recorded { latest.map(|latest| latest.number) } else { None },
+            is_held: member.is_rolled_back && (!is_recorded || recorded.is_some_and(|one| one.is_held)),
             service: service.clone(),
             app: member.app.name.clone(),
             state: state.to_owned(),
@@ -52,4 +65,15 @@ pub(crate) fn of(controller: &Controller, cluster: &Cluster) -> Result<Vec<Compo
         });
     }
     Ok(all)
+}
+
+/// Whether a service has this release, or a copy with the same content, as a restart makes.
+fn is_running(controller: &Controller, member: &Member, id: &ReleaseId) -> Result<bool, ApiError> {
+    let Some(current) = &member.release else { return Ok(false) };
+    if current.id == *id {
+        return Ok(true);
+    }
+    let Some(release) = RELEASES.get(&controller.store, &[id.as_str()])?.map(|row| row.value) else { return Ok(false) };
+    Ok((&release.artifacts, &release.env, &release.files, &release.processes)
+        == (&current.artifacts, &current.env, &current.files, &current.processes))
 }

@@ -4,26 +4,25 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::controller::{ComposeStarted as Started, ComposeUp};
-use controller_core::compose::{self, Cluster, DataCopy, Member, Next, Phase, Plan, ServicePlan, Step};
-use stdx::Instant;
+use controller_core::compose::{self, Cluster, Command, DataCopy, Member, Next, Plan, ServicePlan, Step};
 use types::app::{App, Deployment, DeploymentStatus};
-use types::compose::{ComposeChange, ComposeImageOrder, ComposeProject, ComposeService, HOME};
+use types::compose::{ComposeChange, ComposeImageOrder, ComposeProject, HOME};
+use types::project::Stage;
 use types::resource_operation::ResourceAction;
-use types::{ApiError, Code, Fault, ReleaseId};
+use types::{ApiError, Fault, ReleaseId};
 
 use super::execute::{Executor, build_release, of_service};
+use super::outcome::{self, changed_meanwhile, not_deployed};
 use super::progress::Progress;
-use super::{copy, observe};
+use super::wait::{self, POLL, Waits};
+use super::{commands, copy, observe};
+use crate::changes::projects;
 use crate::changes::releases;
+use crate::records;
 use crate::records::change::Caller;
 use crate::records::resources::operation;
 use crate::records::state::Controller;
 use crate::records::{deployments, inputs};
-
-const POLL: Duration = Duration::from_millis(100);
-
-/// The interval of reports on the reason for a wait.
-const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The longest wait for one deployment, which a user may have paused. It covers the timeout of a one-shot service.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
@@ -35,11 +34,7 @@ const STEPS_MAX: usize = 100;
 #[derive(Default)]
 pub(super) struct Memory {
     project: Option<ComposeProject>,
-    /// The apps that the run waits for, by service. The project is not planned again until one is idle.
-    busy: Vec<(String, App)>,
-    reported_at: Option<Instant>,
-    /// The last reported reason for the wait of each service.
-    reasons: BTreeMap<String, String>,
+    waits: Waits,
 }
 
 struct Run<'a, 'b> {
@@ -60,81 +55,40 @@ pub(super) fn step(
     memory: &mut Memory,
     progress: &mut Progress<'_>,
 ) -> Result<Duration, ApiError> {
-    if let Some(delay) = await_idle(controller, memory, progress)? {
+    if let Some(delay) = wait::all_busy(controller, &mut memory.waits, progress)? {
         return Ok(delay);
     }
-    let mut project = match &memory.project {
-        Some(project) => project.clone(),
-        None => memory.project.insert(inputs::get(controller, &up.input, 0)?).clone(),
+    let project = match &mut memory.project {
+        Some(project) => project,
+        none => none.insert(inputs::get(controller, &up.input, 0)?),
     };
-    let is_undone = |service: &String| up.has_removed_resources && up.replaced.contains_key(service);
-    project.managed.retain(|service| !is_undone(service));
-    project
-        .services
-        .iter_mut()
-        .filter(|(service, _)| is_undone(service))
-        .for_each(|(_, spec)| spec.settings.managed = None);
-    // The commit is not deployed.
-    project.revision.retain(|_, _| progress.0.failure.is_none());
-    Run { controller, caller, name, project: &project, up, progress }.advance(&mut memory.busy)
+    Run { controller, caller, name, project, up, progress }.advance(&mut memory.waits.busy)
 }
 
-/// End the run with an error. A run that has replaced services with managed resources first brings those services back.
+/// Record the error of the run, and begin its undo or end it.
 pub(super) fn fail(up: &mut ComposeUp, progress: &mut Progress<'_>, error: ApiError) -> Duration {
-    let services = Vec::from_iter(up.replaced.keys().map(String::as_str)).join(", ");
-    if let Some(first) = progress.0.failure.take() {
-        let rest = match up.has_removed_resources {
-            true => "`slipway compose up` without --managed finishes the rest".to_owned(),
-            false => format!("to run the image of {services} again, remove its resource, and run `slipway compose up`"),
-        };
-        progress.0.failure = Some(first.hint(format!("--managed was not fully undone: {}\n{rest}", error.message)));
-        return progress.end();
-    }
-    progress.0.failure = Some(ApiError { retryable: false, ..error });
-    if up.replaced.is_empty() {
-        return progress.end();
-    }
-    progress.report(&services, "going back to its image");
-    *up = ComposeUp { input: up.input.clone(), replaced: up.replaced.clone(), ..ComposeUp::default() };
-    progress.go_on()
-}
-
-/// While all awaited apps are busy, returns the delay before the next look.
-fn await_idle(
-    controller: &Controller,
-    memory: &mut Memory,
-    progress: &mut Progress<'_>,
-) -> Result<Option<Duration>, ApiError> {
-    let busy = std::mem::take(&mut memory.busy);
-    // A cancellation ends the wait.
-    let Some((service, app)) = busy.first().filter(|_| progress.0.wait.is_some()) else { return Ok(None) };
-    for (_, app) in &busy {
-        if !observe::is_busy(controller, app)? {
-            progress.go_on();
-            return Ok(None);
+    let error = ApiError { retryable: false, ..error };
+    match up.stage {
+        Stage::Building | Stage::Finishing => {
+            progress.0.failure = Some(error);
+            progress.end()
+        }
+        Stage::Switching => {
+            progress.0.failure = Some(error);
+            up.stage = Stage::Undoing;
+            up.tried.clear();
+            up.errors.clear();
+            up.scaled.clear();
+            progress.go_on()
+        }
+        Stage::Undoing => {
+            let first = progress.0.failure.take().unwrap_or_else(|| error.clone());
+            let rest =
+                format!("the deployment was not fully undone: {}\n`slipway project ps` shows what runs", error.message);
+            progress.0.failure = Some(first.also(&rest));
+            progress.end()
         }
     }
-    if progress.is_overdue() {
-        let error =
-            Fault::DeploymentUnderWay.error(format!("the deployment of service {service} has not ended in an hour"));
-        let error = error.hint(format!("`slipway deployments show --app {}` shows its progress", app.name));
-        return Err(ApiError { retryable: false, ..error });
-    }
-    let now = os::clock::now();
-    if now.since(*memory.reported_at.get_or_insert(now)) >= REPORT_INTERVAL {
-        memory.reported_at = Some(now);
-        for (service, app) in &busy {
-            let active = deployments::of_app(controller, app)?.into_iter().rfind(|one| !one.status.is_final());
-            let reason = active
-                .and_then(|one| one.progress.paused_by.map(|by| format!("paused by {by}")).or(one.progress.waiting));
-            let reason = reason.unwrap_or_default();
-            if memory.reasons.insert(service.clone(), reason.clone()).as_ref() != Some(&reason) {
-                progress.report(service, &reason);
-            }
-        }
-    }
-    memory.busy = busy;
-    Ok(Some(POLL * u32::try_from(memory.busy.len()).unwrap_or(1).clamp(1, 10)))
 }
 
 impl Run<'_, '_> {
@@ -142,32 +96,25 @@ impl Run<'_, '_> {
         self.progress.report(service, text);
     }
 
-    fn is_removing_resources(&self) -> bool {
-        self.progress.0.failure.is_some() && !self.up.has_removed_resources
-    }
-
-    fn plan(&self, cluster: &Cluster) -> Result<Plan, ApiError> {
-        if self.is_removing_resources() {
-            return Ok(compose::remove_resources(cluster, self.up.replaced.keys()));
-        }
-        let mut plan = compose::plan(self.name, self.project, cluster)?;
-        if self.up.has_removed_resources {
-            compose::restart(&mut plan, cluster, &self.up.replaced);
-        }
-        Ok(plan)
-    }
-
     fn advance(&mut self, busy: &mut Vec<(String, App)>) -> Result<Duration, ApiError> {
         let mut cluster = observe::cluster(self.controller, self.name, Some(self.project))?;
-        for member in cluster.members.values().filter(|_| self.is_removing_resources()) {
-            if copy::stop(self.controller, member)? {
-                return Ok(POLL);
-            }
+        if self.end_strays(&cluster)? {
+            return Ok(POLL);
         }
         self.report_ended(&cluster)?;
         cluster.exited.clone_from(&self.up.exited);
-        let plan = self.plan(&cluster)?;
-        match plan.next(&self.up.tried) {
+        let plan = match self.up.stage {
+            Stage::Undoing => compose::undo(&self.up.baseline, &cluster),
+            _ => compose::plan(self.name, self.project, &cluster)?,
+        };
+        let (phase, next) = plan.next_with_phase(&self.up.tried);
+        // The record of a stage is stored before its first step.
+        match (self.up.stage, phase.stage()) {
+            (Stage::Building, Stage::Switching) => return Ok(self.begin_switch(&plan, &cluster)),
+            (Stage::Building | Stage::Switching, Stage::Finishing) => return self.commit(&plan, &cluster),
+            _ => {}
+        }
+        match next {
             Next::Take(service, step) => self.take(&cluster, service, step)?,
             Next::Images(services) => {
                 self.up.images = self.order_images(&cluster, &services)?;
@@ -178,7 +125,8 @@ impl Run<'_, '_> {
                 return Ok(self.progress.end());
             }
             Next::Wait => {
-                let members = cluster.members.iter().filter(|(_, member)| member.is_busy);
+                let members =
+                    cluster.members.iter().filter(|(_, member)| member.is_busy && member.command != Command::Passed);
                 busy.extend(members.map(|(service, member)| (service.clone(), member.app.clone())));
                 // A copy of data has no deployment, and may take hours.
                 if busy.is_empty() && self.progress.is_overdue() {
@@ -189,40 +137,76 @@ impl Run<'_, '_> {
             }
             Next::Exit(service) => return self.await_exit(&cluster, &service.change.service),
             Next::Fail { failed, skipped } => self.fail(&cluster, &failed, &skipped)?,
-            Next::Done if self.is_removing_resources() => {
-                self.up.has_removed_resources = true;
-                self.up.tried.clear();
-            }
             Next::Done => return self.finish(&cluster),
         }
         Ok(self.progress.go_on())
     }
 
-    /// Record the state that a step gives up, for [`fail`]. Returns whether the record has changed: it is stored before the step.
-    fn remember(&mut self, cluster: &Cluster, plan: &ServicePlan, step: &Step) -> bool {
-        let service = &plan.change.service;
-        let running =
-            cluster.members.get(service).filter(|member| member.process().is_some() && member.database().is_none());
-        let is_replaced = running
-            .filter(|_| {
-                plan.change.managed && self.progress.0.failure.is_none() && !self.up.replaced.contains_key(service)
-            })
-            .is_some_and(|member| self.up.replaced.insert(service.clone(), member.counts.clone()).is_none());
-        let hands_over = plan.steps.iter().any(|(phase, own)| *phase == Phase::Handover && own == step);
-        is_replaced | (hands_over && !std::mem::replace(&mut self.up.has_handed_over, true))
+    /// End the work that the run will not go on with: the paused deployments of an earlier run, and during the undo its own. Returns
+    /// whether it must look again first.
+    fn end_strays(&mut self, cluster: &Cluster) -> Result<bool, ApiError> {
+        let is_undoing = self.up.stage == Stage::Undoing;
+        let mut must_wait = false;
+        for (service, member) in &cluster.members {
+            let is_restored = self.up.baseline.iter().any(|before| before.app == member.app.id);
+            let is_stray = |deployment: &Deployment| {
+                let has_paused = commands::state(deployment) == Command::Passed;
+                let is_own = deployment.progress.awaits.as_ref() == Some(&self.up.input);
+                let is_switching = matches!(self.up.started.get(service), Some(Started::Deployment(release, _)) if *release == deployment.new_release)
+                    && !self.up.tried.contains(service);
+                (has_paused && !is_own) || (is_undoing && (is_own || (is_switching && is_restored)))
+            };
+            if member.is_busy && commands::abort(self.controller, self.caller, &member.app, is_stray)? {
+                self.up.started.remove(service);
+                must_wait = true;
+            }
+            // A resource that is still being made would be left behind, and the service must not start beside the copy of its data.
+            if is_undoing && self.up.replaced.contains_key(service) && compose::is_managed(&member.app) {
+                must_wait |= copy::stop(self.controller, member)? || (member.is_busy && member.database().is_none());
+            }
+        }
+        Ok(must_wait)
+    }
+
+    fn begin_switch(&mut self, plan: &Plan, cluster: &Cluster) -> Duration {
+        self.up.baseline = compose::baseline(self.project, plan, cluster);
+        self.up.stage = Stage::Switching;
+        for change in plan.services.iter().map(|service| &service.change).filter(|change| change.managed) {
+            if let Some(member) = cluster.members.get(&change.service)
+                && member.code().is_some()
+                && member.database().is_none()
+                && !self.up.baseline.is_empty()
+            {
+                self.up.replaced.insert(change.service.clone(), member.counts.clone());
+            }
+        }
+        self.progress.go_on()
+    }
+
+    /// Record the revision once all services are up. From then on, a failure undoes nothing.
+    fn commit(&mut self, plan: &Plan, cluster: &Cluster) -> Result<Duration, ApiError> {
+        if let Some(delay) = self.await_scaled(cluster)? {
+            return Ok(delay);
+        }
+        if let Some(draft) = projects::draft(self.controller, self.name, (self.project, plan), cluster)? {
+            let number = draft.0.number;
+            projects::add(self.controller, self.caller, self.name, draft, cluster)?;
+            self.report(HOME, &format!("revision {number} runs"));
+        }
+        self.up.stage = Stage::Finishing;
+        self.up.baseline.clear();
+        self.up.replaced.clear();
+        Ok(self.progress.go_on())
     }
 
     fn take(&mut self, cluster: &Cluster, plan: &ServicePlan, step: &Step) -> Result<(), ApiError> {
         let service = &plan.change.service;
-        if self.remember(cluster, plan, step) {
-            return Ok(());
-        }
         self.up.steps += 1;
         if self.up.steps > STEPS_MAX * (self.project.services.len() + cluster.members.len()) {
             return Err(changed_meanwhile(service));
         }
-        let outcome =
-            Executor { controller: self.controller, caller: self.caller }.execute(cluster, &plan.change, step);
+        let executor = Executor { controller: self.controller, caller: self.caller, run: Some(&self.up.input) };
+        let outcome = executor.execute(cluster, &plan.change, step);
         let started = match outcome {
             Ok(started) => started,
             // Another caller got there first, so the plan is made again.
@@ -246,7 +230,11 @@ impl Run<'_, '_> {
                 } else {
                     of_service(&subject, error)
                 };
-                return Err(error.also("run the command again to finish"));
+                return Err(if self.up.stage == Stage::Switching {
+                    error
+                } else {
+                    error.also("run the command again to finish")
+                });
             }
         };
         let text = match (step, &started) {
@@ -258,6 +246,11 @@ impl Run<'_, '_> {
             (Step::Remove, _) if cluster.preview().is_some() => format!("deleted app {}", plan.change.app),
             (Step::Provision(database), _) => format!("creating a managed {}", database.kind.as_str()),
             (Step::Deprovision(_), _) => "moving its resource to the trash".to_owned(),
+            (Step::Restore(..), Some(Started::Deployment(_, version))) => format!("going back to v{version}"),
+            (Step::Deploy(target), Some(Started::Deployment(_, version))) if target.has_command() => {
+                format!("running the release command of v{version}")
+            }
+            (Step::Resume, _) => "deploying".to_owned(),
             (_, Some(Started::Deployment(_, version))) => format!("deploying v{version}"),
             (Step::Scale(counts), _) => format!("scaling to {}", counts.values().sum::<u32>()),
             (Step::Remove, _) => format!("moved app {} to the trash", plan.change.app),
@@ -294,18 +287,28 @@ impl Run<'_, '_> {
 
     fn report_ended(&mut self, cluster: &Cluster) -> Result<(), ApiError> {
         for (service, started) in self.up.started.clone() {
+            if cluster.members.get(&service).is_some_and(|member| member.command == Command::Passed)
+                && self.up.migrated.insert(service.clone())
+            {
+                self.report(&service, "its release command has succeeded");
+            }
             let Some(member) = cluster.members.get(&service).filter(|member| !member.is_busy) else { continue };
             let outcome = match started {
                 Started::Deployment(release, version) => {
                     let found = deployments::of_app(self.controller, &member.app)?
                         .into_iter()
                         .find(|one| one.new_release == release);
+                    if self.up.stage == Stage::Switching && found.as_ref().is_some_and(Deployment::took_effect) {
+                        self.up.switched.insert(service.clone());
+                    }
                     match found.filter(|one| one.status != DeploymentStatus::Complete) {
                         Some(_) if self.is_found_to_exit(&service, member, &release)? => {
                             self.up.tried.remove(&service);
                             Ok(format!("v{version} exits with status 0, so it is deployed as a service that runs once"))
                         }
-                        Some(failed) => Err(not_deployed(member, &self.project.services[&service], &failed, version)),
+                        Some(failed) => {
+                            Err(not_deployed(member, self.project.services.get(&service), &failed, version))
+                        }
                         None if member.has_completed() => Ok(format!("v{version} has completed")),
                         None if member.jobs() == 0 && member.exit_status().is_some() => Err(Fault::DeployFailed
                             .error(format!("v{version} has exited, and its restart policy is `no`"))
@@ -341,8 +344,9 @@ impl Run<'_, '_> {
 
     /// Whether a failed deployment shows for the first time that the service is a task.
     fn is_found_to_exit(&mut self, service: &str, member: &Member, release: &ReleaseId) -> Result<bool, ApiError> {
-        let spec = &self.project.services[service];
-        Ok(compose::may_complete(spec)
+        let Some(spec) = self.project.services.get(service) else { return Ok(false) };
+        Ok(self.up.stage != Stage::Undoing
+            && compose::may_complete(spec)
             && spec.settings.builder.is_none()
             && observe::has_exited_cleanly(self.controller, member, release)?
             && self.up.exited.insert(service.to_owned()))
@@ -369,7 +373,7 @@ impl Run<'_, '_> {
         for (service, member) in cluster.members.iter().filter(|(service, _)| failed.contains(&service.as_str())) {
             let late = observe::left_running(self.controller, member)?.zip(member.release.as_ref());
             if let Some(((deployment, release), spec)) = late.zip(self.project.services.get(service)) {
-                self.up.errors.insert(service.clone(), not_deployed(member, spec, &deployment, release.version));
+                self.up.errors.insert(service.clone(), not_deployed(member, Some(spec), &deployment, release.version));
             }
         }
         let is_new = |service: &str| {
@@ -379,7 +383,8 @@ impl Run<'_, '_> {
                 .is_some_and(|member| member.release.as_ref().is_none_or(|one| one.artifacts.is_empty()))
                 && self.project.services.get(service).is_none_or(|spec| !spec.never_restarts)
         };
-        let has_others = self.up.overlapped.iter().any(|other| !self.up.errors.contains_key(other));
+        let has_others = self.up.stage != Stage::Undoing
+            && self.up.overlapped.iter().any(|other| !self.up.errors.contains_key(other));
         for service in failed.iter().filter(|service| has_others && is_new(service)) {
             if self.up.overlapped.contains(*service) && self.up.retried.insert((*service).to_owned()) {
                 self.up.tried.remove(*service);
@@ -401,63 +406,34 @@ impl Run<'_, '_> {
         if !skipped.is_empty() {
             error = error.also(&format!("not deployed because of this: {}", skipped.join(", ")));
         }
-        if self.project.services.len() > failed.len() + skipped.len() {
-            error =
-                error.also("the other services are deployed; after a correction, the same command finishes the rest");
-        }
         Err(ApiError { retryable: false, ..error })
     }
 
-    /// End the run once the scaled services are up. New jobs of an unchanged release have no deployment to wait for.
-    fn finish(&mut self, cluster: &Cluster) -> Result<Duration, ApiError> {
+    /// Returns the delay before the next look, until the scaled services are up. Their new jobs have no deployment to wait for.
+    fn await_scaled(&mut self, cluster: &Cluster) -> Result<Option<Duration>, ApiError> {
         for (service, member) in cluster.members.iter().filter(|(service, _)| self.up.scaled.contains(*service)) {
             if observe::jobs_up(self.controller, member)? < member.jobs() {
                 let limit = Duration::from_secs(member.app.deploy_timeout.into());
                 self.progress.begin_wait(&format!("jobs of {service}"), limit);
                 if !self.progress.is_overdue() {
-                    return Ok(POLL * 2);
+                    return Ok(Some(POLL * 2));
                 }
                 let error =
                     Fault::DeployTimeout.error(format!("service {service} does not have {} jobs up", member.jobs()));
                 return Err(error.hint(format!("`slipway ps --app {}` shows why", member.app.name)));
             }
         }
-        let services = Vec::from_iter(self.up.replaced.keys().map(String::as_str)).join(", ");
-        let undone = |error: ApiError| {
-            let advice =
-                Vec::from_iter(error.advice().lines().filter(|line| !line.contains("the same command"))).join("\n");
-            let hint = format!(
-                "{advice}\n--managed was undone: {services} runs its image again, with its data\n\
-                 whatever was written to the managed database is in the trash: `slipway trash` lists it\n\
-                 a service that keeps its database login in a volume needs the new login there"
-            );
-            error.hint(hint.trim_start())
-        };
-        self.progress.0.failure = self.progress.0.failure.take().map(undone);
+        Ok(None)
+    }
+
+    fn finish(&mut self, cluster: &Cluster) -> Result<Duration, ApiError> {
+        if let Some(delay) = self.await_scaled(cluster)? {
+            return Ok(delay);
+        }
+        if let Some(error) = self.progress.0.failure.clone() {
+            let latest = records::projects::latest(&self.controller.store, self.name, cluster)?;
+            self.progress.0.failure = Some(outcome::with_state(error, self.up, cluster, latest.as_ref()));
+        }
         Ok(self.progress.end())
     }
-}
-
-fn changed_meanwhile(service: &str) -> ApiError {
-    ApiError::new(Code::Conflict, format!("service {service} was changed by another caller during this run"))
-        .hint("run the command again")
-}
-
-fn not_deployed(member: &Member, spec: &ComposeService, deployment: &Deployment, version: u64) -> ApiError {
-    let why = deployment.error.as_deref().unwrap_or("its deployment has not ended");
-    let error = Fault::stamped(why).unwrap_or(Fault::DeployFailed).error(deployment.failure(version));
-    if deployment.was_left_running() {
-        return error.hint(deployment.progress.advice.join("\n"));
-    }
-    let on_file = spec.volumes.iter().find(|volume| why.contains(&format!("bind {}: Not a directory", volume.path)));
-    let error = error.hint(match on_file.map(|volume| (&volume.path, volume.source.as_deref())) {
-        Some((path, Some(source))) if source.starts_with("./") => {
-            format!(
-                "{path} is a file in the image, and the local file {source} is missing: create it, or correct the path"
-            )
-        }
-        Some((path, _)) => format!("{path} is a file in the image, and a volume needs a directory"),
-        None => format!("`slipway log --app {}` shows its output", member.app.name),
-    });
-    if member.jobs() > 0 { error.also("its old release still runs") } else { error }
 }

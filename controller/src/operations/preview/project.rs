@@ -8,7 +8,7 @@ use api::cell::VOLUMES;
 use api::objects::PROVIDERS;
 use controller_core::compose;
 use types::app::{App, Map, Release};
-use types::compose::{HOME, META_SERVICE, home_of};
+use types::compose::{ComposeProject, HOME, META_SERVICE, home_of};
 use types::job::{JobSpec, VolumeMount};
 use types::preview::Preview;
 use types::provider::Resource;
@@ -17,10 +17,12 @@ use types::{ApiError, Fault, VolumeName};
 use super::steps::{self, Model};
 use crate::changes::datastores::preview::{self as datastores, Content};
 use crate::changes::previews::service;
+use crate::changes::releases;
+use crate::changes::routes::certificates;
 use crate::records::change::{By, Change};
 use crate::records::jobs::template;
 use crate::records::state::Controller;
-use crate::records::{apps, previews, resources, secrets};
+use crate::records::{apps, previews, projects, resources, secrets};
 
 /// The copies of a project's data.
 pub(super) struct Forked {
@@ -30,6 +32,8 @@ pub(super) struct Forked {
     datastores: Vec<(Resource, Resource)>,
     /// The copies of its volumes.
     mounts: Vec<VolumeMount>,
+    /// The latest file of the source that says which variables its services have in a preview.
+    file: Option<ComposeProject>,
     pub(super) notes: Vec<String>,
 }
 
@@ -89,7 +93,8 @@ pub(super) fn fork(controller: &Controller, group: &App, preview: &Preview, sour
         .then(|| models.get(name).filter(has_code).ok_or_else(lacks))
         .transpose()?;
     let mounts = scrubber.map(|model| reachable(controller, model)).transpose()?;
-    let mut forked = Forked { scrubber: None, datastores: Vec::new(), mounts: Vec::new(), notes: Vec::new() };
+    let mut forked =
+        Forked { scrubber: None, datastores: Vec::new(), mounts: Vec::new(), file: None, notes: Vec::new() };
     let mut empty = Vec::new();
     for (service, model) in &models {
         for resource in model.resources.iter().filter(|resource| resource.apps.first() == Some(&model.app.id)) {
@@ -138,13 +143,61 @@ pub(super) fn fork(controller: &Controller, group: &App, preview: &Preview, sour
     );
     if let Some(model) = scrubber.is_some().then(|| models.remove(name)).flatten() {
         let app = counterpart(controller, group, name, &model.app)?;
+        forked.file = file_for_previews(controller, project, &model.app)?;
+        if forked.file.is_none() {
+            forked.notes.push(format!(
+                "warning: the scrub command had only the variables of its datastores; after a push or a merge to {project} it gets those of the file"
+            ));
+        }
         forked.scrubber = Some((model, app));
     }
     Ok(forked)
 }
 
+/// The latest file of a project that has the variables of its previews, and has a service of this app.
+fn file_for_previews(controller: &Controller, project: &str, app: &App) -> Result<Option<ComposeProject>, ApiError> {
+    for revision in projects::revisions(&controller.store, project)?.iter().rev() {
+        if !revision.commit.is_empty() && revision.services.values().any(|service| service.app == app.id) {
+            let file = projects::file(controller, &controller.store, project, revision.number)?;
+            return Ok(file.filter(|file| !file.preview_environments.is_empty()));
+        }
+    }
+    Ok(None)
+}
+
+/// Give a preview's own app the generated variables of a file, which its first deployment then keeps. Returns all of its variables.
+fn generate(controller: &Controller, group: &App, file: Option<&ComposeProject>) -> Result<Map, ApiError> {
+    let committed = controller.writer.commit(By::Platform, || {
+        let Model { app, release, .. } = Model::sealed(controller, &group.id)?;
+        let before = release.clone().map(|release| secrets::open(controller, release)).transpose()?;
+        let before = before.map(|release| release.env).unwrap_or_default();
+        let mut env = before.clone();
+        for (name, (format, length)) in file.into_iter().flat_map(compose::generated) {
+            env.entry(name.clone()).or_insert_with(|| crate::operations::compose::secrets::generate(format, length));
+        }
+        if env == before {
+            return Ok((Change::new(), env));
+        }
+        let description = "secrets of the project".to_owned();
+        Ok((releases::deploy_env(controller, &app, release.as_ref(), env.clone(), description, "")?.0, env))
+    });
+    Ok(committed?.0)
+}
+
+/// The URLs that the variables of a file name, as the services of a preview will have them.
+fn urls(controller: &Controller, group: &App, file: &ComposeProject) -> Result<Map, ApiError> {
+    let mut urls = Map::new();
+    for name in file.variables.values().flat_map(|variable| variable.url.iter().chain(&variable.host)) {
+        let route = certificates::show(&controller.store, service::planned_route(controller, group, name)?)?;
+        let url = route.url(controller.http_port, controller.https_port);
+        urls.insert(name.clone(), url.trim_end_matches('/').to_owned());
+    }
+    Ok(urls)
+}
+
 impl Forked {
-    /// Run the scrub command in the source's code. It gets the variables of the preview's own app, and those of the copies.
+    /// Run the scrub command in the source's code. It gets the variables of the preview's own app, those that the file gives its
+    /// service in a preview, and those of the copies.
     pub(super) fn scrub(self, controller: &Controller, group: &App, command: &str) -> Result<(), ApiError> {
         let Some((model, app)) = &self.scrubber else { return Ok(()) };
         steps::scrub(controller, app, || {
@@ -154,8 +207,17 @@ impl Forked {
             // Whoever deploys the parent sets the others, and could replace the code of another project's command with them.
             let parent =
                 group.preview.as_ref().filter(|preview| preview.settings.source.as_ref() == Some(&preview.parent));
-            let own = parent.map(|_| Model::read(controller, &group.id)).transpose()?.map(|own| own.env());
-            let env = own.into_iter().flatten().chain(variables).collect();
+            let mut own = generate(controller, group, self.file.as_ref())?;
+            if parent.is_none() {
+                own.retain(|name, _| {
+                    self.file.as_ref().is_some_and(|file| compose::generated(file).contains_key(name))
+                });
+            }
+            let mut env = own.clone();
+            if let Some((file, name)) = self.file.as_ref().zip(model.app.meta.get(META_SERVICE)) {
+                env.extend(compose::preview_environment(file, name, &own, urls(controller, group, file)?));
+            }
+            env.extend(variables);
             let mut release = Release { app_id: app.id.clone(), env, files: Map::new(), ..code };
             release.processes.values_mut().for_each(|spec| spec.env.clear());
             secrets::seal(controller, app, &mut release, None)?;

@@ -194,6 +194,18 @@ fn new_apps(trial: &mut Trial<'_>) {
     trial.works(ClusterAdmin, "/new/template", &[("name", "mine"), ("template", "notes")]);
     trial.fails(ClusterAdmin, "/new/image", &[("name", "blog"), ("image", IMAGE)], "is taken");
     trial.works(ClusterAdmin, "/new/compose", &[("name", "composed"), ("file", "services: {web: {image: 'box:1'}}")]);
+    trial.fails(AppDeploy, "/apps/blog/project/apply", &[], "project");
+    trial.fails(AppDeploy, "/apps/blog/revisions/1/rollback", &[], "project");
+    let (cli, root) = (trial.fixture.world().cli(), &trial.fixture.root);
+    cli.write("compose.yaml", "services: {web: {image: 'box:1', environment: {COLOUR: blue}}}");
+    cli.ok("project up -p composed");
+    cli.ok("env set COLOUR=green --app composed-web");
+    assert!(root.get("/apps/composed-web/project").body.contains("Apply and deploy"));
+    root.act("/apps/composed-web/project/apply", &[]);
+    assert_eq!(cli.ok("env get COLOUR --app composed-web").trim(), "blue");
+    root.act("/apps/composed-web/revisions/1/rollback", &[]);
+    let page = root.get("/apps/composed-web/project").body;
+    assert!(page.contains("Rollback to revision 1") && !page.contains("Apply and deploy"), "{page}");
 }
 
 fn jobs_and_variables(trial: &mut Trial<'_>) {

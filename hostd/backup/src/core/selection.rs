@@ -102,6 +102,8 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         | BackupObject::Repository { app, .. }
         | BackupObject::Standby { app, .. }
         | BackupObject::Task { app, .. } => has(app),
+        // A revision is of no use without the releases of all its services.
+        BackupObject::Revision { revision, .. } => revision.services.values().all(|service| has(&service.app)),
         // These belong to the cluster. Restoring a revoked key or token with an app would be a surprise.
         BackupObject::Keep(_)
         | BackupObject::Network(_)

@@ -194,6 +194,15 @@ pub enum BackupObject {
         /// The seconds of writes that an automatic promotion may lose, if one is allowed.
         max_loss_s: Option<u32>,
     },
+    /// A revision of a project. Those of one project come oldest first.
+    Revision {
+        /// The project's name.
+        project: String,
+        /// The revision.
+        revision: Box<types::project::Revision>,
+        /// Its resolved file, with the values of its variables.
+        file: Box<types::compose::ComposeProject>,
+    },
 }
 
 /// A formation in a backup.

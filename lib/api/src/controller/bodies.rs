@@ -670,6 +670,9 @@ pub struct StatusDetail {
     /// The newest format of stored data that the controller knows; 0 for one from before the third.
     #[serde(default)]
     pub store_format: u32,
+    /// The features that not every release has. A client ignores those that it does not know.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub capabilities: Vec<String>,
 }
 
 /// A new name for an app.

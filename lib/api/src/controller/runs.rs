@@ -8,6 +8,7 @@ use types::compose::{ComposeFilesOrder, ComposeImageOrder, ComposePlan};
 use types::{ApiError, AppId, ProcessType, ReleaseId};
 
 use crate::keyring::Confidential;
+use types::project::{Baseline, Stage};
 
 /// The caller with whose permissions an operation takes its steps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,12 +87,16 @@ pub struct ComposeUp {
     pub exited: BTreeSet<String>,
     /// The causes of failed attempts.
     pub errors: BTreeMap<String, ApiError>,
-    /// Whether a service has stopped for another that takes over its volume.
-    pub has_handed_over: bool,
-    /// The running services that managed resources replace, with their job counts. A failure brings them back.
+    /// How far it is.
+    pub stage: Stage,
+    /// The services as they were before the switch, each after those that it depends on. Empty if a failure undoes nothing.
+    pub baseline: Vec<Baseline>,
+    /// The services whose release commands have succeeded.
+    pub migrated: BTreeSet<String>,
+    /// The services that have got their new releases.
+    pub switched: BTreeSet<String>,
+    /// The running services that managed resources replace, with their job counts.
     pub replaced: BTreeMap<String, BTreeMap<ProcessType, u32>>,
-    /// Whether those resources have been removed again.
-    pub has_removed_resources: bool,
     /// The images that the client must supply. A run that needs any ends with this.
     pub images: BTreeMap<String, ComposeImageOrder>,
     /// The same for the first files of a volume.

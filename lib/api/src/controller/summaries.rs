@@ -47,6 +47,9 @@ pub struct AppSummary {
     /// The environment that the project is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,
+    /// The engine of the managed datastore that the service is. `state`, `up` and `desired` are then those of its members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub managed: Option<String>,
 }
 
 /// The state of an app. The order is that of urgency.

@@ -1,5 +1,5 @@
 x-slipway:
   environments: [staging, production]
-  variables: {KEY: {generate: hex}}
+  variables: {KEY: {generate: hex}, TONE: {stored: true, default: plain}}
 services:
-  writer: {environment: [KEY]}
+  writer: {environment: [KEY, TONE]}

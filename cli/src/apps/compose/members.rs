@@ -1,0 +1,27 @@
+//! The services on which a command acts when it is given a project's own app, which runs nothing.
+
+use anyhow::Result;
+use api::controller as endpoints;
+use rpc::Client;
+use types::app::App;
+use types::compose::{ComposeStatus, home_of};
+
+use crate::support::context::Context;
+use crate::support::term;
+
+/// The services of the project whose own app this is. Empty for any other app.
+pub(crate) fn of(controller: &Client, app: &App) -> Result<Vec<ComposeStatus>> {
+    match home_of(app) {
+        Some(project) => Ok(controller.call(&endpoints::COMPOSE, &[project], &())?),
+        None => Ok(Vec::new()),
+    }
+}
+
+/// Print a project's revision and services, for `info`.
+pub(crate) fn describe(context: &Context, controller: &Client, app: &App) -> Result<()> {
+    let Some(project) = home_of(app) else { return Ok(()) };
+    let latest = super::revisions::of_app(controller, app)?.and_then(|(_, revisions)| revisions.into_iter().next());
+    let revision = latest.map(|one| format!(", revision r{}: {} by {}", one.number, one.description, one.created_by));
+    term::out(&format!("\nProject  {project}{}", revision.unwrap_or_default()));
+    super::show::services(context, project, &of(controller, app)?)
+}

@@ -1,0 +1,173 @@
+//! Finds the services that a plan moves from their data to an empty volume or datastore, and refuses that without consent.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use types::app::ProcessVolume;
+use types::compose::{AbandonedData, ComposeProject};
+use types::project::Reuse;
+use types::provider::Resource;
+use types::{ApiError, Fault};
+
+use super::datastores::{Databases, settings_of};
+use super::managed::Login;
+use super::schedule::{Plan, ServicePlan};
+use super::state::Member;
+use super::target::{Inputs, Target};
+
+/// Refuse a plan that abandons data, unless the request consents.
+///
+/// # Errors
+/// With the lines that keep the data.
+pub fn check_consent(project: &ComposeProject, plan: &Plan) -> Result<(), ApiError> {
+    let (mut moves, mut remedies) = (Vec::new(), Vec::new());
+    for change in plan.services.iter().map(|service| &service.change) {
+        for data in &change.abandons {
+            moves.push(format!("service {} {}", change.service, data.description));
+            if !remedies.contains(&data.remedy) {
+                remedies.push(data.remedy.clone());
+            }
+        }
+    }
+    if moves.is_empty() || project.starts_empty || project.deletes_data {
+        return Ok(());
+    }
+    remedies.push("to start without the data, which stays where it is: slipway project up --start-empty".into());
+    Err(Fault::Conflict.error(moves.join("\n")).hint(remedies.join("\n")))
+}
+
+/// Whether the current release of a service has the password of a resource.
+fn uses(member: &Member, resource: &Resource) -> bool {
+    let Some((release, login)) = member.code().zip(Login::of(resource)) else { return false };
+    release.env.values().any(|value| value.contains(&login.password))
+}
+
+fn keep_app(service: &str, member: &Member) -> String {
+    format!("to keep the data, give service {service} `x-slipway: {{app: {}}}`", member.app.name)
+}
+
+impl ServicePlan {
+    /// Note the data that the service would leave.
+    pub(super) fn find_abandoned(&mut self, inputs: Inputs<'_>, databases: &Databases<'_>, target: &Target) {
+        let mut found = inputs.left_volumes(target);
+        for (name, database) in databases.iter().filter(|(name, _)| self.after.contains_key(**name)) {
+            found.extend(inputs.left_datastore(name, database.kind, target));
+        }
+        found.extend(inputs.left_own_datastores());
+        for data in found {
+            self.change.notes.push(format!("warning: {}", data.description));
+            self.change.abandons.push(data);
+        }
+    }
+}
+
+impl<'a> Inputs<'a> {
+    fn is_dropped(self, service: &str) -> bool {
+        !self.project.services.contains_key(service) && !self.project.disabled.contains(service)
+    }
+
+    /// The apps whose work the service goes on with: its own, or for a new service the running ones that the file drops.
+    fn predecessors(self) -> Vec<&'a Member> {
+        if let Some(member) = self.member().filter(|member| member.code().is_some()) {
+            return [member].into();
+        }
+        let dropped = self.cluster.services().filter(|(name, member)| self.is_dropped(name) && member.is_on());
+        dropped.map(|(_, member)| member).collect()
+    }
+
+    fn left_volumes(self, target: &Target) -> Vec<AbandonedData> {
+        let mut specs = Vec::from_iter(target.native.iter().flat_map(|native| native.processes.values()));
+        if specs.is_empty() {
+            specs.push(&target.spec);
+        }
+        let mut found = Vec::new();
+        for ProcessVolume { path, name, .. } in specs.into_iter().flat_map(|spec| &spec.volumes) {
+            let Some(new) = name else { continue };
+            for member in self.predecessors() {
+                let is_own = self.member().is_some_and(|own| own.app.id == member.app.id);
+                let mounts =
+                    member.release.iter().flat_map(|release| release.processes.values()).flat_map(|spec| &spec.volumes);
+                let Some(old) = mounts.filter(|old| old.path == *path).find_map(|old| old.name.as_ref()) else {
+                    continue;
+                };
+                // Each service has its own volume for a path without a source.
+                let mount = self.own().volumes.iter().find(|mount| mount.path == *path && mount.source.is_some());
+                let is_empty = if mount.is_some() || is_own { self.is_new(new) } else { true };
+                if !is_empty || self.is_new(old) || mount.is_some_and(|mount| mount.has_files) {
+                    continue;
+                }
+                let key = mount.and_then(|mount| mount.source.as_deref());
+                let remedy = match (key, self.volumes.identity_of(old)) {
+                    (Some(key), Some(identity)) if !super::volume_names::is_directory(key) => {
+                        format!("to keep the data, add `volumes: {{{key}: {{name: {identity}}}}}` to the file")
+                    }
+                    (None, _) if !is_own => keep_app(self.service, member),
+                    _ => format!("to keep the data, give {path} the source that it had"),
+                };
+                let description =
+                    format!("would get an empty volume at {path}, and leave its data in the volume {old}");
+                found.push(AbandonedData { description, remedy });
+            }
+        }
+        found
+    }
+
+    /// The datastore that the service uses now, if it would use the managed service `name` instead, which nobody has used.
+    fn left_datastore(self, name: &str, kind: types::datastore::Kind, target: &Target) -> Option<AbandonedData> {
+        let new = self.cluster.members.get(name).and_then(Member::database).map(|(_, resource)| resource);
+        // The services of an earlier revision have used its datastores.
+        let goes_back = matches!(self.project.reuses, Some(Reuse::Rollback(_)));
+        if new.is_some_and(|new| goes_back || self.cluster.services().any(|(_, member)| uses(member, new))) {
+            return None;
+        }
+        for member in self.predecessors() {
+            for old in member.resources.iter().filter(|old| uses(member, old)) {
+                let is_alike = settings_of(self.cluster, old).is_some_and(|settings| settings.kind == kind);
+                let is_kept = Login::of(old)
+                    .is_some_and(|login| target.env.values().any(|value| value.contains(&login.password)));
+                let owner = self
+                    .cluster
+                    .services()
+                    .find(|(_, owner)| owner.database().is_some_and(|(_, own)| own.id == old.id));
+                let remedy = match (owner, self.cluster.deleted.get(name)) {
+                    _ if !is_alike => continue,
+                    (_, Some(deleted)) => format!("to keep the data, run `slipway undelete {deleted}`"),
+                    _ if is_kept => continue,
+                    (Some((service, owner)), _) if self.is_dropped(service) => keep_app(name, owner),
+                    _ => "to keep the data, leave the service's variables and `depends_on` as they were".into(),
+                };
+                let holder = owner.map_or(member, |(_, owner)| owner);
+                let description = format!(
+                    "would use the empty database of {name}, and leave its data in the {} of {}",
+                    kind.as_str(),
+                    holder.app.name
+                );
+                return Some(AbandonedData { description, remedy });
+            }
+        }
+        None
+    }
+
+    /// The datastores of a dropped service, for which a new one would get empty ones.
+    fn left_own_datastores(self) -> Vec<AbandonedData> {
+        let mut found = Vec::new();
+        for member in
+            self.predecessors().into_iter().filter(|member| self.member().is_none_or(|own| own.app.id != member.app.id))
+        {
+            let own = member.resources.iter().filter(|resource| resource.apps.first() == Some(&member.app.id));
+            for old in own.filter_map(|resource| settings_of(self.cluster, resource)) {
+                let mut wanted = self.own().settings.datastores.iter();
+                if wanted.any(|new| new.service.is_none() && new.engine == Some(old.kind) && new.alias == old.alias) {
+                    let description = format!(
+                        "would get an empty {}, and leave its data in that of {}",
+                        old.kind.as_str(),
+                        member.app.name
+                    );
+                    found.push(AbandonedData { description, remedy: keep_app(self.service, member) });
+                }
+            }
+        }
+        found
+    }
+}

@@ -1,0 +1,226 @@
+//! A project as one thing: its revisions, their rollback, a deployment that fails as a whole, and held services.
+
+use api::cell::{VOLUMES, volumes_of};
+use api::controller::APP;
+use types::access::Role;
+use types::cell::VolumeHome;
+
+use crate::cli_compose::jobs;
+use crate::images::Gallery;
+use crate::world::cli::{Cli, has};
+use crate::world::{World, refusal};
+
+/// `api` has a release command, `web` depends on it, and `worker` on nothing.
+fn shop(colour: &str, changes: &[(&str, &str)]) -> String {
+    let file = r#"
+name: shop
+x-slipway:
+  variables:
+    SESSION: {generate: hex}
+    STRIPE: {stored: true, default: none}
+services:
+  api:
+    image: box:1
+    environment: {COLOUR: PAINT, SESSION: "${SESSION}", STRIPE: "${STRIPE}"}
+    ports: [8080]
+    x-slipway: {builder: image, processes: {release: {command: migrate, env: {BEHAVE: up}}}}
+  web:
+    image: box:1
+    environment: {COLOUR: PAINT, WEB: x}
+    ports: [8080]
+    depends_on: [api]
+    x-slipway: {rollout: {settle_s: 0}}
+  worker:
+    image: box:1
+    environment: {COLOUR: PAINT}
+    ports: [8080]
+    x-slipway: {rollout: {settle_s: 0}}
+"#;
+    changes.iter().fold(file.replace("PAINT", colour), |file, (old, new)| file.replace(old, new))
+}
+
+fn up(cli: &Cli, file: String) -> String {
+    cli.write("compose.yaml", file);
+    cli.ok("project up --remove-orphans")
+}
+
+fn variable(world: &World, service: &str, name: &str) -> String {
+    let release = world.client.call(&api::controller::APP_RELEASE, &[&format!("shop-{service}")], &()).unwrap();
+    release.env[name].clone()
+}
+
+fn colours(world: &World) -> [String; 3] {
+    ["api", "web", "worker"].map(|service| variable(world, service, "COLOUR"))
+}
+
+fn cluster() -> Gallery {
+    let cluster = Gallery::new();
+    cluster.import("box:1", &["serve"], &[]);
+    cluster
+}
+
+#[test]
+fn rollback_takes_all_services_back_and_keeps_generated_secrets() {
+    let cluster = cluster();
+    let world = &cluster.world;
+    let cli = &world.cli_as(Role::AppAdmin, &[]);
+    has(&up(cli, shop("red", &[])), &["revision 1 runs"]);
+    has(&cli.fails("rollback --app shop"), &["no revision to go back to"]);
+    assert!(!up(cli, shop("red", &[])).contains("revision 2"));
+    up(cli, shop("blue", &[]) + "  extra: {image: 'box:1'}\n");
+    has(&cli.ok("env set SESSION=rotated STRIPE=live --app shop"), &["deploy shop-api", "revision 3 runs"]);
+    assert_eq!(["SESSION", "STRIPE"].map(|name| variable(world, "api", name)), ["rotated", "live"]);
+
+    let output = cli.ok("rollback r1 --app shop");
+    has(&output, &["from r3 to r1", "stop shop-extra", "revision 4 runs"]);
+    assert!(!output.contains("release command"), "{output}");
+    assert_eq!(colours(world), ["red"; 3]);
+    assert_eq!(variable(world, "api", "SESSION"), "rotated");
+    has(&cli.ok("releases --app shop"), &["r4", "rollback to revision 1", "variables"]);
+    has(&cli.fails("rollback v1 --app shop"), &["has only variables"]);
+    let first = world.client.call(&api::controller::APP_RELEASES, &["shop"], &()).unwrap().pop().unwrap();
+    let new = api::controller::NewDeployment { id: first.id.to_string(), ..Default::default() };
+    has(&refusal(world.client.call(&api::controller::DEPLOY, &["shop"], &new)).message, &["none of its services"]);
+
+    has(&up(cli, shop("blue", &[])), &["held shop-web", "held shop-worker"]);
+    assert_eq!(variable(world, "web", "COLOUR"), "red");
+    has(&cli.fails("project rollback 2"), &["apps were deleted: extra", "slipway undelete"]);
+    cli.ok("undelete shop-extra");
+    cli.ok("project rollback 2");
+    assert_eq!(colours(world), ["blue"; 3]);
+    assert!(!cli.ok("project ps").contains("held"));
+    has(&cli.fails("project rollback 9"), &["has no revision 9"]);
+}
+
+#[test]
+fn failed_service_takes_the_others_back_and_a_failed_migration_changes_none() {
+    let cluster = cluster();
+    let world = &cluster.world;
+    let cli = &world.cli_as(Role::AppAdmin, &[]);
+    up(cli, shop("red", &[]));
+    let before = jobs(world, "shop-worker");
+    cli.write("compose.yaml", shop("blue", &[("BEHAVE: up", "BEHAVE: crash")]));
+    has(
+        &cli.fails("project up"),
+        &["release command", "not deployed because of this: ", "the services run revision 1"],
+    );
+    assert_eq!((colours(world), jobs(world, "shop-worker")), (["red"; 3].map(String::from), before));
+
+    let broken = shop("blue", &[("WEB: x", "BEHAVE: crash")]);
+    cli.write("compose.yaml", &broken);
+    has(
+        &cli.fails("project up"),
+        &[
+            "the deployment was undone for api, worker",
+            "the services run revision 1",
+            "the release commands of api have run",
+        ],
+    );
+    assert_eq!(colours(world), ["red"; 3]);
+    cli.write("compose.yaml", shop("red", &[]));
+    cli.ok("project up --dry-run --exit-code");
+
+    cli.write(
+        "compose.yaml",
+        broken.replace("x-slipway:\n  variables", "x-slipway:\n  rollback_on_failure: false\n  variables"),
+    );
+    has(&cli.fails("project up"), &["these services are deployed: api, worker", "slipway project rollback 1"]);
+    assert_eq!(colours(world), ["blue", "red", "blue"]);
+    cli.ok("project rollback 1");
+    assert_eq!(colours(world), ["red"; 3]);
+}
+
+#[test]
+fn service_that_was_rolled_back_is_held_until_its_own_settings_change() {
+    let cluster = cluster();
+    let world = &cluster.world;
+    let cli = &world.cli_as(Role::AppAdmin, &[]);
+    up(cli, shop("red", &[]));
+    up(cli, shop("blue", &[]));
+    has(&cli.ok("rollback --app shop-web"), &["hold this service"]);
+    cli.ok("env set OWN=1 --app shop-web");
+    let unrelated = shop("blue", &[("STRIPE: \"${STRIPE}\"", "OTHER: x")]);
+    has(&up(cli, unrelated), &["held shop-web", "until its files or settings change", "deploy shop-api"]);
+    assert_eq!(colours(world), ["blue", "red", "blue"]);
+    has(&cli.ok("project ps"), &["running, held"]);
+    up(cli, shop("blue", &[("WEB: x", "WEB: fixed")]));
+    assert_eq!((variable(world, "web", "COLOUR"), variable(world, "web", "OWN")), ("blue".into(), "1".into()));
+}
+
+#[test]
+fn renamed_service_keeps_its_data_with_the_line_that_the_refusal_gives() {
+    let cluster = cluster();
+    let world = &cluster.world;
+    let cli = &world.cli_as(Role::AppAdmin, &[]);
+    let file = |name: &str, more: &str| {
+        format!("name: shop\nservices:\n  {name}: {{image: 'box:1', volumes: [/data]{more}}}\n")
+    };
+    up(cli, file("db", ""));
+    // A real host does this when it creates the directory.
+    for (volume, row) in volumes_of(&world.store, &world.client.call(&APP, &["shop-db"], &()).unwrap().id).unwrap() {
+        VOLUMES.put(&world.store, &[volume.as_str()], &VolumeHome { blank: false, ..row.value }, None).unwrap();
+    }
+    cli.write("compose.yaml", file("store", ""));
+    has(
+        &cli.fails("project up --remove-orphans"),
+        &["would get an empty volume at /data", "x-slipway: {app: shop-db}"],
+    );
+    has(&up(cli, file("store", ", x-slipway: {app: shop-db}")), &["was the service db"]);
+    cli.ok("project up --dry-run --exit-code");
+    assert_eq!(cli.json("project ps")[0]["service"], "store");
+    cli.ok("project rollback");
+    assert_eq!(cli.json("project ps")[0]["service"], "db");
+
+    cli.write("compose.yaml", file("store", ""));
+    cli.ok("project up --remove-orphans --start-empty");
+    has(&cli.ok("project up --remove-orphans --dry-run"), &["dropped shop-db", "--delete-data moves it to the trash"]);
+}
+
+#[test]
+fn revisions_are_sealed_belong_to_their_apps_and_go_with_them() {
+    let cluster = cluster();
+    let world = &cluster.world;
+    let cli = &world.cli_as(Role::AppAdmin, &[]);
+    let rows = || world.store.select("objects/project", |record| Ok(Some(record))).unwrap().0;
+    up(cli, shop("s3cret", &[]));
+    assert!(rows().len() == 3 && rows().iter().all(|row| !String::from_utf8_lossy(&row.value).contains("s3cret")));
+    cli.ok("project down --volumes --yes");
+    cli.write("compose.yaml", "name: shop\nservices: {other: {image: 'box:1'}}");
+    has(&cli.fails("project rollback 1"), &["has no revision"]);
+    has(&cli.ok("project up"), &["revision 1 runs"]);
+    cli.ok("delete shop-other --purge --yes");
+    assert_eq!(rows(), []);
+}
+
+#[test]
+fn the_usual_commands_act_on_all_services() {
+    let cluster = cluster();
+    let world = &cluster.world;
+    let cli = &world.cli_as(Role::AppAdmin, &[]);
+    up(cli, shop("red", &[]));
+    let apps = ["shop-api", "shop-web", "shop-worker"];
+    has(&cli.ok("ps --app shop"), &apps);
+    has(&cli.ok("info --app shop"), &["revision r1", "shop-worker"]);
+    assert_eq!(cli.ok("maintenance on --app shop").lines().filter(|line| line.ends_with(" on")).count(), 3);
+    let before = apps.map(|app| jobs(world, app));
+    cli.ok("restart --app shop");
+    assert!(apps.iter().zip(before).all(|(app, before)| jobs(world, app) != before));
+    assert!(cli.json("project ps").as_array().unwrap().iter().all(|service| service["revision"] == 1));
+}
+
+#[test]
+fn restored_project_has_its_revisions_and_no_pending_change() {
+    let (old, new) = (cluster(), Gallery::new());
+    let before = &old.world.cli();
+    up(before, shop("red", &[]));
+    up(before, shop("blue", &[]));
+    before.ok("backup -f all.tar");
+    let cli = &new.world.cli();
+    cli.ok(&format!("restore -f {}/all.tar", before.dir.display()));
+    cli.write("compose.yaml", shop("blue", &[]));
+    assert_eq!(cli.json("project releases"), before.json("project releases"));
+    cli.ok("project up --dry-run --exit-code");
+    has(&cli.ok("project rollback"), &["revision 3 runs"]);
+    assert_eq!(colours(&new.world), ["red"; 3]);
+    assert_eq!(variable(&new.world, "api", "SESSION"), variable(&old.world, "api", "SESSION"));
+}

@@ -1,0 +1,38 @@
+//! The features that a controller states in its status, so that a client need not find out by trying.
+
+use super::StatusDetail;
+
+/// A feature that not every release has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Capability {
+    /// Projects take `x-slipway`, the names of volumes, `on-failure` and the copy of data.
+    ProjectSettings,
+    /// Projects have revisions, are deployed as a whole, and refuse to abandon data.
+    ProjectRevisions,
+}
+
+impl Capability {
+    /// Those of this version.
+    pub const ALL: [Capability; 2] = [Capability::ProjectSettings, Capability::ProjectRevisions];
+
+    /// Its name in the status.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Capability::ProjectSettings => "project-settings",
+            Capability::ProjectRevisions => "project-revisions",
+        }
+    }
+}
+
+impl StatusDetail {
+    /// Whether the controller has a feature.
+    #[must_use]
+    pub fn has(&self, capability: Capability) -> bool {
+        if self.capabilities.is_empty() {
+            // The releases that state nothing are known by their versions.
+            return capability == Capability::ProjectSettings && !self.version.starts_with("0.1.");
+        }
+        self.capabilities.iter().any(|name| name == capability.name())
+    }
+}

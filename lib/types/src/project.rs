@@ -1,0 +1,176 @@
+//! The record of a project, its revisions, and the state that a failed deployment returns to.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::app::Map;
+use crate::id::{AppId, ProcessType, ReleaseId, ResourceId, VolumeName};
+
+/// The revisions that a project keeps.
+pub const REVISIONS_MAX: u64 = 50;
+
+/// A project that has been deployed. Its row outlasts its apps in the trash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Project {
+    /// The name.
+    pub name: String,
+    /// The environment that it is.
+    pub environment: String,
+    /// The number of the latest revision, which is the one that runs.
+    pub revision: u64,
+    /// The apps of its revisions that are not purged.
+    pub apps: BTreeSet<AppId>,
+}
+
+/// A state in which all services of a project have run together. It never changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Revision {
+    /// The number, from 1.
+    pub number: u64,
+    /// The number of the revision that this one went back to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<u64>,
+    /// The metadata of the commit that the files are from, as a release has it. Empty without a repository.
+    pub commit: Map,
+    /// The services, by name.
+    pub services: BTreeMap<String, RevisionService>,
+    /// The names of the stored and generated variables that its file declares.
+    pub variables: BTreeSet<String>,
+    /// The kind of change, for people.
+    pub description: String,
+    /// The author's name.
+    pub created_by: String,
+    /// The time at which all services were up.
+    pub created_at: String,
+}
+
+impl Revision {
+    /// The number under which its content was first deployed.
+    #[must_use]
+    pub fn original(&self) -> u64 {
+        self.copy_of.unwrap_or(self.number)
+    }
+
+    /// The services that differ from those of an earlier revision, or that only one of the two has.
+    #[must_use]
+    pub fn changed<'a>(&'a self, earlier: Option<&'a Revision>) -> BTreeSet<&'a str> {
+        let mut changed = BTreeSet::new();
+        for name in self.services.keys().chain(earlier.iter().flat_map(|earlier| earlier.services.keys())) {
+            let [now, before] = [Some(self), earlier].map(|revision| {
+                let service = revision?.services.get(name)?;
+                Some((&service.app, &service.release))
+            });
+            if now != before {
+                changed.insert(name.as_str());
+            }
+        }
+        changed
+    }
+}
+
+/// The revision that a rollback without a number goes to. `revisions` are newest first. Two rollbacks go back two steps.
+#[must_use]
+pub fn rollback_target(revisions: &[Revision]) -> Option<&Revision> {
+    let current = revisions.first()?.original();
+    revisions.iter().find(|revision| revision.number < current)
+}
+
+/// A service in a revision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RevisionService {
+    /// Its app.
+    pub app: AppId,
+    /// Its release. A managed service has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<ReleaseId>,
+    /// The number of that release.
+    #[serde(default)]
+    pub version: u64,
+    /// The volumes that it mounts.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<VolumeName>,
+    /// The datastore that it is, and the resources that it uses.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub resources: BTreeSet<ResourceId>,
+    /// Whether it was rolled back on its own, and so has older code than the revision's files.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_held: bool,
+}
+
+/// The use of a stored revision in place of a request's services.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Reuse {
+    /// Go back to the file, the code and the stored variables of the revision with this number. Generated secrets stay.
+    Rollback(u64),
+    /// Apply the latest revision's file with the present variables, to the code that runs.
+    Variables,
+}
+
+/// The progress of a project's deployment. It decides what a failure does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// Apps, datastores and code are made. No running service has been touched.
+    #[default]
+    Building,
+    /// Release commands run, and services get their new releases.
+    Switching,
+    /// The revision is recorded. Its remaining settings are applied, and dropped services retired.
+    Finishing,
+    /// The switch has failed, and the services return to their [`Baseline`].
+    Undoing,
+}
+
+/// A service as it was before a deployment touched it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Baseline {
+    /// Its app.
+    pub app: AppId,
+    /// Its release, if that has code, and the number under which that was first deployed.
+    pub release: Option<(ReleaseId, u64)>,
+    /// Its job counts.
+    pub counts: BTreeMap<ProcessType, u32>,
+    /// Whether it had jobs, or got them on a request.
+    pub was_on: bool,
+    /// Whether it was a managed resource.
+    pub was_managed: bool,
+    /// The volumes that it wrote to.
+    pub volumes: BTreeSet<VolumeName>,
+    /// The apps that it was linked to.
+    pub links: BTreeSet<AppId>,
+    /// The metadata that the switch changes.
+    pub meta: Map,
+    /// The routes of its ports.
+    pub addresses: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_rollbacks_go_back_step_by_step() {
+        let target = |copies: &[Option<u64>]| {
+            let numbered = copies.iter().zip(1..).map(|(copy_of, number)| Revision {
+                number,
+                copy_of: *copy_of,
+                ..Revision::default()
+            });
+            let mut all = Vec::from_iter(numbered);
+            all.reverse();
+            rollback_target(&all).map(|revision| revision.number)
+        };
+        assert_eq!(target(&[None]), None);
+        assert_eq!(target(&[None, None, None]), Some(2));
+        assert_eq!(target(&[None, None, None, Some(2)]), Some(1));
+        assert_eq!(target(&[None, None, Some(1)]), None);
+        assert_eq!(target(&[None, None, Some(1), None]), Some(3));
+    }
+}
