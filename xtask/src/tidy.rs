@@ -15,6 +15,7 @@ mod endpoints;
 mod gate;
 mod imports;
 mod links;
+mod messages;
 mod model;
 mod names;
 mod promises;
@@ -185,6 +186,9 @@ fn check_rust(file: &str, text: &str, faults: &mut Vec<String>) {
     let lines = text.lines().count();
     if !is_test(file) && lines > FILE_LINES_MAX {
         faults.push(format!("{file}: {lines} lines; split it (at most {FILE_LINES_MAX})"));
+    }
+    if !is_test(file) {
+        faults.extend(messages::check(file, text));
     }
     let in_core = file.contains("/core/") && !is_test(file);
     let packed: String = text.split_whitespace().collect();
