@@ -269,7 +269,7 @@ impl Pipeline<'_> {
         }
         let state = match is_project {
             true => format!(
-                "`slipway compose ps --project-name {}` shows what runs",
+                "`slipway project ps --project-name {}` shows what runs",
                 home_of(app).map_or(app.name.as_str(), String::as_str)
             ),
             false => failure::app_state(&error, &self.context.release()),

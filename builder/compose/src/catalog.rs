@@ -142,7 +142,7 @@ impl Catalog {
         let entry = self.templates.get(name).ok_or_else(|| {
             let similar = Vec::from_iter(self.search(name).into_iter().take(8).map(|one| one.name)).join(", ");
             let hint = if similar.is_empty() {
-                "`slipway compose new` lists them".to_owned()
+                "`slipway project new` lists them".to_owned()
             } else {
                 format!("these match: {similar}")
             };

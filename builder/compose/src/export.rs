@@ -150,7 +150,7 @@ fn set(mut object: Value) -> Value {
     object
 }
 
-/// The files of a project. `slipway compose up` reads them as the same project.
+/// The files of a project. `slipway project up` reads them as the same project.
 #[must_use]
 pub fn files(name: &str, project: &ComposeProject) -> Files {
     let mut writer = Writer::default();

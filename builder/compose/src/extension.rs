@@ -180,7 +180,7 @@ impl<'de> de::Deserializer<'de> for Input<'_> {
     ) -> Result<V::Value, Failure> {
         if let Some((name, field)) = self.0.entries().into_iter().find(|(name, _)| !known.contains(name)) {
             let finding = field.finding("unknown key").suggest(name, known.iter().copied());
-            return Err(Failure(finding.with_hint("`slipway compose schema` describes the keys of x-slipway.")));
+            return Err(Failure(finding.with_hint("`slipway project schema` describes the keys of x-slipway.")));
         }
         self.entries(visitor, true)
     }

@@ -66,7 +66,7 @@ pub(crate) fn choose(facts: &Facts<'_>) -> Result<(Method, Option<String>), ApiE
         (Some("compose"), _) => {
             let error = ApiError::invalid(BUILDER, "is compose, but only an app without code can become a project");
             return Err(
-                error.hint("create another app for the project; `slipway compose up --adopt` makes this one a service")
+                error.hint("create another app for the project; `slipway project up --adopt` makes this one a service")
             );
         }
         (Some(other), _) => {

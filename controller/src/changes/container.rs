@@ -33,7 +33,7 @@ pub(crate) fn check(
     if files(release)?.is_none() {
         let missing = || {
             ApiError::invalid("container.mounts", "needs an artifact with the files")
-                .hint("deploy the service with `slipway compose up`")
+                .hint("deploy the service with `slipway project up`")
         };
         release.artifacts.push(before.map(files).transpose()?.flatten().ok_or_else(missing)?.id);
     }

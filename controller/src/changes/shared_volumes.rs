@@ -103,8 +103,8 @@ pub(crate) fn check_unshared(
         let user = if is_visible { format!("app {}", app.name) } else { "another app".to_owned() };
         let error = Fault::VolumeInUse.error(format!("volume {name} of {} is mounted by {user}", owner.name));
         return Err(error.hint(
-            "first delete that app, or remove its mount and run `slipway compose up`; \
-             `slipway compose down --volumes` deletes the whole project",
+            "first delete that app, or remove its mount and run `slipway project up`; \
+             `slipway project down --volumes` deletes the whole project",
         ));
     }
     Ok(())

@@ -42,7 +42,7 @@ fn check_compose_meta(call: &Call, meta: &Map, app: &App) -> Result<(), ApiError
     let is_allowed = by.grant.includes(&Grant::new(Role::AppAdmin, []));
     let Some(key) = meta.keys().chain(app.meta.keys()).find(is_changed).filter(|_| !is_allowed) else { return Ok(()) };
     let text = format!("changing meta.{key} needs the role app-admin for all apps, which {} does not have", by.name);
-    Err(Fault::RoleTooSmall.error(text).hint("send those keys back unchanged; `slipway compose up` maintains them"))
+    Err(Fault::RoleTooSmall.error(text).hint("send those keys back unchanged; `slipway project up` maintains them"))
 }
 
 pub(crate) fn update(controller: &Controller, call: &Call, new: &NewApp) -> Result<App, ApiError> {

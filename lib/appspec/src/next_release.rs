@@ -182,7 +182,7 @@ pub fn project_note(app: &App, meta: &Map, names: &[&str]) -> Option<String> {
         let command = if meta.contains_key(META_COMMIT) {
             format!("rebuild --app {}", app.name)
         } else {
-            "compose up".to_owned()
+            "project up".to_owned()
         };
         return Some(format!("the project's services get the change with its next deployment: `slipway {command}`"));
     }

@@ -293,7 +293,7 @@ impl Converter {
     }
 }
 
-/// Reads a file as `compose up` would, in a directory that has nothing else.
+/// Reads a file as `project up` would, in a directory that has nothing else.
 fn check(file: &str) -> Result<(), String> {
     let directory = Path::new("/template");
     let source = Memory { files: [(directory.join("compose.yaml"), file.into())].into(), ..Memory::default() };
@@ -363,7 +363,7 @@ pub(super) fn convert(
             .map(|(name, _)| name.as_str());
         let names = Vec::from_iter(names).join(", ");
         let note =
-            format!("{text} {names}; after `slipway compose up`: slipway env set NAME=- --app {}", choices.project);
+            format!("{text} {names}; after `slipway project up`: slipway env set NAME=- --app {}", choices.project);
         converter.notes.extend((!names.is_empty()).then_some(note));
     }
     let notes = converter.notes.iter().map(|note| os::text::printable(note, 2_000)).collect();

@@ -1,4 +1,4 @@
-//! `compose export`: writes apps as the files of a project.
+//! `project export`: writes apps as the files of a project.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -25,7 +25,7 @@ pub(super) fn export(context: &Context, name: &str, apps: &[String], file: &Path
     if let Some(env) = paths.get(1) {
         term::note(&format!("warning: {env} has the apps' secrets; keep it out of git"));
     }
-    term::note("next: slipway compose up --adopt --dry-run");
+    term::note("next: slipway project up --adopt --dry-run");
     if context.format == Format::Json {
         return term::json(&serde_json::json!({ "files": paths, "notes": export.notes }));
     }

@@ -14,7 +14,7 @@ pub(super) fn rewrite(error: anyhow::Error, hint: impl FnOnce(&ApiError) -> Opti
     ApiError { message: format!("{error:#}"), ..refusal.clone().hint(hint) }.into()
 }
 
-/// The hint after a pull on this machine, for which `compose up` has no flags. That of a pull by the cluster already has a complete command.
+/// The hint after a pull on this machine, for which `project up` has no flags. That of a pull by the cluster already has a complete command.
 pub(super) fn of_pull(error: &ApiError, name: &Reference, app: &AppName) -> Option<String> {
     let registry = name.registry();
     let (stored, flags) = match error.fault() {

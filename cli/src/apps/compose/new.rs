@@ -1,4 +1,4 @@
-//! `compose new`: searches the catalog of ready-made apps, and writes one as a project's file.
+//! `project new`: searches the catalog of ready-made apps, and writes one as a project's file.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -51,7 +51,7 @@ pub(super) fn new(context: &Context, args: &New, project: Option<&str>, file: &P
             &["TEMPLATE", "DESCRIPTION"],
             &Vec::from_iter(found.iter().map(|one| vec![one.name.clone(), one.description.clone()])),
         );
-        term::note(if found.is_empty() { "no template matches" } else { "next: slipway compose new TEMPLATE" });
+        term::note(if found.is_empty() { "no template matches" } else { "next: slipway project new TEMPLATE" });
         return Ok(());
     };
     let (name, password) = (catalog::project_name(template), catalog::password());
@@ -70,6 +70,6 @@ pub(super) fn new(context: &Context, args: &New, project: Option<&str>, file: &P
         term::out(&format!("Password: {password}"));
         term::note(catalog::PASSWORD_NOTE);
     }
-    term::note("next: review the file, and run `slipway compose up`");
+    term::note("next: review the file, and run `slipway project up`");
     Ok(())
 }

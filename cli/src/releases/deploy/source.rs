@@ -133,6 +133,6 @@ fn note_compose_file(path: &Path) {
         && !DOCKERFILES.into_iter().chain(BUILDPACK_FILES.split_whitespace()).any(|name| exists(&name))
     {
         let file = types::process::quoted(&[path.join(file).to_string_lossy()]);
-        term::note(&format!("this builds one app; to deploy the services of {file}: slipway compose --file {file} up"));
+        term::note(&format!("this builds one app; to deploy the services of {file}: slipway project --file {file} up"));
     }
 }

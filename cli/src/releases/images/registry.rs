@@ -59,7 +59,7 @@ enum Verb {
         #[arg(long, conflicts_with = "url")]
         remove: bool,
     },
-    /// Read the ready-made apps of `compose new` and the dashboard from another catalog
+    /// Read the ready-made apps of `project new` and the dashboard from another catalog
     Catalog {
         /// URL of a file in the format of Coolify's templates; add #sha256=DIGEST to pin it
         #[arg(required_unless_present = "remove")]

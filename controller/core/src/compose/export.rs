@@ -152,7 +152,7 @@ fn container(
         let error = Fault::Validation.error(format!(
             "service {service} is built from local files or mounts some, so only its own file describes it"
         ));
-        return Err(error.hint("`slipway compose config` prints that file as it is read"));
+        return Err(error.hint("`slipway project config` prints that file as it is read"));
     }
     let port = spec.ports.first();
     let check = port.and_then(|port| port.check.as_ref());

@@ -57,7 +57,7 @@ pub(crate) fn find(store: &StoreClient, by: &Principal, text: &str) -> Result<(S
     if let Some(Scope::Project { name, environment }) = Scope::of_project(text) {
         let apps = of_project(store, &name, environment.as_deref())?;
         if apps.is_empty() || !apps.iter().all(|app| by.grant.allows(Role::AppRead, app)) {
-            let hint = "write project:NAME or project:NAME/ENVIRONMENT, after its first `slipway compose up`";
+            let hint = "write project:NAME or project:NAME/ENVIRONMENT, after its first `slipway project up`";
             return Err(ApiError::not_found("project", &text[PROJECT_SCOPE.len()..]).hint(hint));
         }
         return Ok((Scope::Project { name, environment }, apps));

@@ -296,7 +296,7 @@ pub struct ProjectVariable {
     /// The value of a stored variable that is not set.
     #[serde(skip_serializing_if = "is_default")]
     pub default: Option<String>,
-    /// A command that prints it. Only `slipway compose up` runs it, and stores the result in the project's app.
+    /// A command that prints it. Only `slipway project up` runs it, and stores the result in the project's app.
     #[serde(skip_serializing_if = "is_default")]
     pub command: Vec<String>,
     /// The service whose public URL it is.
