@@ -462,6 +462,10 @@ pub(crate) fn end(
         ended.warnings().filter(|_| options.no_wait).chain(ended.remarks()).flat_map(str::lines).for_each(term::note);
     }
     match ended.status {
+        DeploymentStatus::Complete if types::compose::home_of(app).is_some() => {
+            term::note(&format!("saved the variables of {}", app.name));
+            Ok(())
+        }
         DeploymentStatus::Complete
             if release.artifacts.is_empty() && (options.is_step || !release.processes.is_empty()) =>
         {

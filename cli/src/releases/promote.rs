@@ -8,6 +8,9 @@ use types::app::App;
 
 use super::deployments::{DeployOptions, RolloutOptions};
 use super::release::made;
+use types::compose::home_of;
+
+use crate::apps::compose::revisions;
 use crate::data::resource::explain_old_controller;
 use crate::support::context::{Context, no_app};
 use crate::support::input::confirm;
@@ -41,6 +44,13 @@ pub(crate) fn promote(context: &Context, args: &Promote) -> Result<()> {
         found.map_err(|error| if error.is_not_found() { no_app(&controller, name) } else { error.into() })
     };
     let (source, target) = (find(&args.from)?, find(&name)?);
+    if let Some((from, to)) = home_of(&source).zip(home_of(&target)) {
+        if args.build {
+            let error = Fault::Validation.error(format!("--build does not apply to the project {to}"));
+            bail!(error.hint("`slipway project up` builds its files"));
+        }
+        return revisions::promote(context, (from, to), args.yes, args.options.dry_run);
+    }
     let id = [target.id.as_str()];
     let plan = controller.call_query(&endpoints::PROMOTION, &id, &[("from", source.name.as_str())], &());
     let plan = plan.map_err(|error| explain_old_controller(error, "promote"))?;

@@ -147,10 +147,11 @@ pub(crate) fn releases(context: &Context, args: &Releases) -> Result<()> {
     {
         return revisions::list(context, project, args.lines);
     }
-    let releases = controller.call(&endpoints::APP_RELEASES, &[app.id.as_str()], &())?;
+    let mut releases = controller.call(&endpoints::APP_RELEASES, &[app.id.as_str()], &())?;
     if context.format == Format::Json {
         return term::json(&releases);
     }
+    releases.retain(|release| app.release.as_ref() == Some(&release.id) || !types::compose::is_internal(release));
     if releases.is_empty() {
         term::note(&format!("{} has no releases yet; `git push slipway main` creates the first", app.name));
     }

@@ -5,7 +5,7 @@
 //!
 //! | Stage | Phase | Steps | Undo |
 //! |---|---|---|---|
-//! | Building | Create | Create or adopt the missing apps, without jobs, and store the project's secrets | |
+//! | Building | Create | Create, adopt or undelete the missing apps, without jobs, and store the project's secrets | |
 //! | | Provision | Create the datastores that builds need | |
 //! | | Image | The client pulls or builds the images | |
 //! | | Fill | The client uploads the first files of new volumes | |
@@ -25,8 +25,10 @@ mod commands;
 mod datastores;
 mod declared;
 mod drift;
+mod environments;
 mod export;
 mod guards;
+mod holds;
 mod items;
 mod managed;
 mod names;
@@ -49,19 +51,20 @@ mod volumes;
 pub use abandoned::check_consent;
 pub use commands::{Command, Priority};
 pub use declared::plan_declared;
+pub use environments::localize;
 pub use export::export;
 pub use items::Item;
 pub use managed::NewDatabase;
 pub use names::{app_name, home_name, is_member, membership};
 pub use ports::Address;
 pub use preview::{confine, copied_meta, scrub_variables};
-pub use revisions::{file_of, reuse, revision};
+pub use revisions::{file_of, keep_held, reuse, revision};
 pub use schedule::{BuildOrder, Next, Phase, Plan, ServicePlan, Step};
 pub use sharing::mounted;
 pub use state::{
     Cluster, DataCopy, META_APP, META_MANAGED, Member, Settings, dependencies, is_long_running, is_managed,
 };
 pub use steps::{down, plan};
-pub use target::{Target, may_complete, rollout};
+pub use target::{BEFORE_FIRST, Target, may_complete, rollout};
 pub use undo::{baseline, stop_order, undo};
 pub use variables::{Secrets, generated, needs_home, preview_environment};

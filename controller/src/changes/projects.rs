@@ -81,10 +81,15 @@ pub(crate) fn restore(
 
 /// The change that makes a revision the latest, and drops the one that exceeds [`REVISIONS_MAX`].
 fn put(store: &StoreClient, name: &str, revision: &Revision, file: &ComposeProject) -> Result<Change, ApiError> {
-    let mut apps = PROJECTS.get(store, &[name])?.map(|row| row.value.apps).unwrap_or_default();
-    apps.extend(revision.services.values().map(|service| service.app.clone()));
-    let record =
-        Project { name: name.to_owned(), environment: file.environment.clone(), revision: revision.number, apps };
+    let old = PROJECTS.get(store, &[name])?.map(|row| row.value).unwrap_or_default();
+    let mut record =
+        Project { name: name.to_owned(), environment: file.environment.clone(), revision: revision.number, ..old };
+    for service in revision.services.values() {
+        record.apps.insert(service.app.clone());
+        if service.release.is_some() {
+            record.resources.extend(service.resources.iter().cloned());
+        }
+    }
     Ok(Change::new().with(|txn| {
         let txn =
             REVISIONS.put_in(PROJECTS.put_in(txn, &[name], &record), &[name, &event_key(revision.number)], revision);

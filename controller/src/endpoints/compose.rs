@@ -2,6 +2,7 @@
 
 mod check;
 mod request;
+mod stored;
 
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::settings::*;
-use crate::app::{App, ImageHealthcheck, Map, Stopping};
+use crate::app::{App, ImageHealthcheck, Map, Release, Stopping};
 use crate::id::{AppName, ArtifactId, Digest, HostId, ReleaseId};
 use crate::job::Resources;
 use crate::project::Reuse;
@@ -61,6 +61,15 @@ pub fn base_name<'a>(project: &'a str, environment: Option<&str>) -> &'a str {
 #[must_use]
 pub fn home_of(app: &App) -> Option<&String> {
     app.meta.get(META_PROJECT).filter(|_| app.meta.get(META_SERVICE).is_some_and(|service| service == HOME))
+}
+
+/// Whether a release only carries the settings or the result of a service's build. Histories leave it out.
+#[must_use]
+pub fn is_internal(release: &Release) -> bool {
+    if release.meta.contains_key(META_SERVICE) {
+        return release.artifacts.is_empty() && release.processes.is_empty();
+    }
+    release.meta.contains_key(META_BUILD)
 }
 
 /// The text that stands for a [`ProjectVariable`] in a request.
@@ -137,7 +146,7 @@ pub struct ComposeProject {
     /// The variables that each service would have in a preview, before references are replaced. The scrub command gets them.
     #[serde(skip_serializing_if = "is_default")]
     pub preview_environments: BTreeMap<String, Map>,
-    /// A stored revision that takes the place of all other fields but `expects`, so that nothing is built.
+    /// A stored revision that takes the place of all other fields but `expects` and `promotes`, so that nothing is built.
     #[serde(skip_serializing_if = "is_default")]
     pub reuses: Option<Reuse>,
 }

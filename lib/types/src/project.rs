@@ -1,6 +1,7 @@
 //! The record of a project, its revisions, and the state that a failed deployment returns to.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -8,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::app::Map;
+use crate::compose::{ComposeAction, ComposePlan, ComposeStatus, HOME};
 use crate::id::{AppId, ProcessType, ReleaseId, ResourceId, VolumeName};
 
 /// The revisions that a project keeps.
@@ -25,6 +27,9 @@ pub struct Project {
     pub revision: u64,
     /// The apps of its revisions that are not purged.
     pub apps: BTreeSet<AppId>,
+    /// The resources that a service has used in a revision, and that therefore may have data.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub resources: BTreeSet<ResourceId>,
 }
 
 /// A state in which all services of a project have run together. It never changes.
@@ -98,9 +103,62 @@ pub struct RevisionService {
     /// The datastore that it is, and the resources that it uses.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub resources: BTreeSet<ResourceId>,
-    /// Whether it was rolled back on its own, and so has older code than the revision's files.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub is_held: bool,
+    /// The number of the release that it was rolled back to, if it has older code than the revision's files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_at: Option<u64>,
+}
+
+/// The effect that a commit of a pull request would have on the project. It has no text of the files but the names of services, so a
+/// public comment can show it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct MergePlan {
+    /// Whether the deployment would be refused.
+    pub is_refused: bool,
+    /// The services that would change.
+    pub changes: BTreeMap<String, ComposeAction>,
+    /// The services that would leave their data for an empty volume or database.
+    pub abandoning: BTreeSet<String>,
+    /// The services that would become less private.
+    pub exposed: BTreeSet<String>,
+}
+
+impl MergePlan {
+    /// The outline of a plan.
+    #[must_use]
+    pub fn of(plan: &ComposePlan) -> MergePlan {
+        let mut outline = MergePlan::default();
+        for change in plan.services.iter().filter(|change| change.service != HOME) {
+            if change.action != ComposeAction::Unchanged {
+                outline.changes.insert(change.service.clone(), change.action);
+            }
+            if !change.abandons.is_empty() {
+                outline.is_refused = true;
+                outline.abandoning.insert(change.service.clone());
+            }
+            if !change.exposes.is_empty() {
+                outline.exposed.insert(change.service.clone());
+            }
+        }
+        outline
+    }
+}
+
+/// A line that says what the services of a project run.
+#[must_use]
+pub fn summary(services: &[ComposeStatus]) -> Option<String> {
+    let revision = services.iter().find_map(|service| service.revision)?;
+    let names = |is_meant: &dyn Fn(&ComposeStatus) -> bool| {
+        Vec::from_iter(services.iter().filter(|one| is_meant(one)).map(|one| one.service.as_str())).join(", ")
+    };
+    let mut text = format!("revision {revision} runs");
+    let others = names(&|one| one.desired > 0 && one.revision.is_none() && !one.is_held);
+    for (label, names) in [("with other code", others), ("held at earlier code", names(&|one| one.is_held))] {
+        if !names.is_empty() {
+            text = format!("{text}; {label}: {names}");
+        }
+    }
+    Some(text)
 }
 
 /// The use of a stored revision in place of a request's services.

@@ -6,13 +6,14 @@ use appspec::next_release::META_COMMIT;
 use rpc::Client;
 use types::Fault;
 use types::app::{App, Release};
-use types::compose::{ComposeProject, home_of};
+use types::compose::{ComposePlan, ComposeProject, home_of};
 use types::project::{Reuse, Revision, rollback_target};
 
 use super::show;
 use super::stored::Stored;
 use crate::support::context::Context;
 use crate::support::failure::invalid;
+use crate::support::input::confirm;
 use crate::support::term::{self, Format};
 
 /// Whether the cluster's version has revisions.
@@ -120,6 +121,37 @@ pub(crate) fn apply_variables(context: &Context, controller: &Client, app: &App,
     Ok(true)
 }
 
+/// Give the services of one project the code of another's. Each project keeps its file and its variables.
+pub(crate) fn promote(
+    context: &Context,
+    (source, project): (&str, &str),
+    is_confirmed: bool,
+    dry_run: bool,
+) -> Result<()> {
+    let controller = context.controller()?;
+    all(&controller, project)?;
+    let mut request = ComposeProject {
+        reuses: Some(Reuse::Variables),
+        promotes: Some(source.to_owned()),
+        ..ComposeProject::default()
+    };
+    let plan = controller.call(&endpoints::COMPOSE_PLAN, &[project], &request)?;
+    if dry_run {
+        return show::preview(context, &ComposePlan { id: String::new(), ..plan });
+    }
+    show::plan(&plan, term::note);
+    term::note(&format!("{project} keeps its file and its variables; `slipway project promote` applies the files too"));
+    if !is_confirmed && show::has_changes(&plan) {
+        confirm(&format!("promoting {source} to {project}"), project)?;
+    }
+    request.expects = Some(plan.id.clone());
+    let services = compose::client::reuse(&Stored(controller), &request, &plan)?;
+    match context.format {
+        Format::Json => term::json(&serde_json::json!({ "plan": plan, "services": services })),
+        _ => show::services(context, project, &services),
+    }
+}
+
 /// Returns whether anything was changed.
 fn deploy(
     context: &Context,
@@ -131,7 +163,7 @@ fn deploy(
     let request = ComposeProject { reuses: Some(how), ..ComposeProject::default() };
     let plan = controller.call(&endpoints::COMPOSE_PLAN, &[project], &request)?;
     if dry_run {
-        show::preview(context, &types::compose::ComposePlan { id: String::new(), ..plan })?;
+        show::preview(context, &ComposePlan { id: String::new(), ..plan })?;
         return Ok(false);
     }
     title.inspect(|title| term::step(title));

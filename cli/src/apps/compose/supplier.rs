@@ -22,7 +22,7 @@ use super::stored::follower;
 use crate::releases::images::{self, Access};
 use crate::support::context::Context;
 use crate::support::failure::invalid;
-use crate::support::term;
+use crate::support::{term, terminal};
 
 pub(super) struct Terminal<'a> {
     pub(super) context: &'a Context,
@@ -53,6 +53,11 @@ impl Supplier for Terminal<'_> {
 
     fn build(&self, request: &BuildRequest<'_>) -> Result<BuildResult> {
         term::step(&format!("Building {} from {} of files", request.service, format_size(request.archive.bytes())));
+        let text = format!(
+            "the build of {} is cancelled, and no service was deployed; run the command again",
+            request.service
+        );
+        let _farewell = terminal::on_interrupt(Box::new(move || text.clone()));
         build(&self.controller, request)
             .map_err(|error| hints::rewrite(error, |error| Some(compose::client::build_hint(error, request.app))))
     }

@@ -6,11 +6,11 @@ use alloc::vec::Vec;
 
 use types::app::ProcessVolume;
 use types::compose::{AbandonedData, ComposeProject};
-use types::project::Reuse;
 use types::provider::Resource;
 use types::{ApiError, Fault};
 
 use super::datastores::{Databases, settings_of};
+use super::environments::for_all_environments;
 use super::managed::Login;
 use super::schedule::{Plan, ServicePlan};
 use super::state::Member;
@@ -38,13 +38,9 @@ pub fn check_consent(project: &ComposeProject, plan: &Plan) -> Result<(), ApiErr
 }
 
 /// Whether the current release of a service has the password of a resource.
-fn uses(member: &Member, resource: &Resource) -> bool {
+pub(super) fn uses(member: &Member, resource: &Resource) -> bool {
     let Some((release, login)) = member.code().zip(Login::of(resource)) else { return false };
     release.env.values().any(|value| value.contains(&login.password))
-}
-
-fn keep_app(service: &str, member: &Member) -> String {
-    format!("to keep the data, give service {service} `x-slipway: {{app: {}}}`", member.app.name)
 }
 
 impl ServicePlan {
@@ -63,6 +59,11 @@ impl ServicePlan {
 }
 
 impl<'a> Inputs<'a> {
+    fn keep_app(self, service: &str, member: &Member) -> String {
+        let app = for_all_environments(self.name, self.project, member.app.name.as_str());
+        format!("to keep the data, give service {service} `x-slipway: {{app: {app}}}`")
+    }
+
     fn is_dropped(self, service: &str) -> bool {
         !self.project.services.contains_key(service) && !self.project.disabled.contains(service)
     }
@@ -100,9 +101,10 @@ impl<'a> Inputs<'a> {
                 let key = mount.and_then(|mount| mount.source.as_deref());
                 let remedy = match (key, self.volumes.identity_of(old)) {
                     (Some(key), Some(identity)) if !super::volume_names::is_directory(key) => {
+                        let identity = for_all_environments(self.name, self.project, identity);
                         format!("to keep the data, add `volumes: {{{key}: {{name: {identity}}}}}` to the file")
                     }
-                    (None, _) if !is_own => keep_app(self.service, member),
+                    (None, _) if !is_own => self.keep_app(self.service, member),
                     _ => format!("to keep the data, give {path} the source that it had"),
                 };
                 let description =
@@ -116,9 +118,10 @@ impl<'a> Inputs<'a> {
     /// The datastore that the service uses now, if it would use the managed service `name` instead, which nobody has used.
     fn left_datastore(self, name: &str, kind: types::datastore::Kind, target: &Target) -> Option<AbandonedData> {
         let new = self.cluster.members.get(name).and_then(Member::database).map(|(_, resource)| resource);
-        // The services of an earlier revision have used its datastores.
-        let goes_back = matches!(self.project.reuses, Some(Reuse::Rollback(_)));
-        if new.is_some_and(|new| goes_back || self.cluster.services().any(|(_, member)| uses(member, new))) {
+        let is_used = |new: &Resource| {
+            self.cluster.used.contains(&new.id) || self.cluster.services().any(|(_, member)| uses(member, new))
+        };
+        if new.is_some_and(is_used) {
             return None;
         }
         for member in self.predecessors() {
@@ -134,7 +137,7 @@ impl<'a> Inputs<'a> {
                     _ if !is_alike => continue,
                     (_, Some(deleted)) => format!("to keep the data, run `slipway undelete {deleted}`"),
                     _ if is_kept => continue,
-                    (Some((service, owner)), _) if self.is_dropped(service) => keep_app(name, owner),
+                    (Some((service, owner)), _) if self.is_dropped(service) => self.keep_app(name, owner),
                     _ => "to keep the data, leave the service's variables and `depends_on` as they were".into(),
                 };
                 let holder = owner.map_or(member, |(_, owner)| owner);
@@ -164,7 +167,7 @@ impl<'a> Inputs<'a> {
                         old.kind.as_str(),
                         member.app.name
                     );
-                    found.push(AbandonedData { description, remedy: keep_app(self.service, member) });
+                    found.push(AbandonedData { description, remedy: self.keep_app(self.service, member) });
                 }
             }
         }

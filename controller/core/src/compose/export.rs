@@ -35,6 +35,9 @@ pub fn export(name: &str, cluster: &Cluster) -> Result<ComposeExport, ApiError> 
         let mut spec = match member.process() {
             _ if member.database().is_some() => managed(cluster, member),
             Some((kind, process)) if !member.is_native() => container(cluster, service, member, (kind, process))?,
+            _ if member.release.as_ref().is_some_and(|release| release.meta.contains_key(META_BUILD)) => {
+                return Err(has_local_files(service));
+            }
             _ => native(cluster, member),
         };
         let is_usual = app_name(name, service).is_ok_and(|usual| usual == member.app.name);
@@ -52,6 +55,11 @@ pub fn export(name: &str, cluster: &Cluster) -> Result<ComposeExport, ApiError> 
         _ => None,
     });
     Ok(ComposeExport { project, notes })
+}
+
+fn has_local_files(service: &str) -> ApiError {
+    let text = format!("service {service} is built from local files or mounts some, so only its own file describes it");
+    Fault::Validation.error(text).hint("`slipway project config` prints that file as it is read")
 }
 
 fn image_name(cluster: &Cluster, release: &Release) -> Option<String> {
@@ -149,10 +157,7 @@ fn container(
         || !container.mounts.is_empty()
         || spec.volumes.iter().flat_map(|one| &one.name).any(is_directory)
     {
-        let error = Fault::Validation.error(format!(
-            "service {service} is built from local files or mounts some, so only its own file describes it"
-        ));
-        return Err(error.hint("`slipway project config` prints that file as it is read"));
+        return Err(has_local_files(service));
     }
     let port = spec.ports.first();
     let check = port.and_then(|port| port.check.as_ref());

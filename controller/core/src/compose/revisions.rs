@@ -2,16 +2,20 @@
 
 use alloc::collections::BTreeMap;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use stdx::IntoTree as _;
+use types::app::App;
 use types::compose::{Builder, ComposeProject};
 use types::project::{Reuse, Revision, RevisionService};
-use types::{ApiError, Fault};
+use types::provider::Resource;
+use types::{ApiError, AppId, AppName, Fault};
 
+use super::abandoned::uses;
 use super::schedule::Plan;
 use super::sharing::mounted;
-use super::state::Cluster;
+use super::state::{Cluster, Member};
 use super::variables::is_secret;
 
 /// The file that a revision stores for a request: without the flags of the command, and with the variables that people have set.
@@ -48,20 +52,26 @@ pub fn revision(request: &ComposeProject, plan: &Plan, cluster: &Cluster) -> Rev
     for (name, member) in cluster.services().filter(|(name, _)| request.services.contains_key(*name)) {
         let release = if member.database().is_some() { None } else { member.code() };
         let specs = release.iter().flat_map(|release| release.processes.values());
+        let is_held = plan.services.iter().any(|own| own.change.service == *name && own.change.is_held);
+        // That of a managed service may be attached only until the run ends.
+        let is_used = |resource: &&Resource| {
+            let is_it = |(_, other): (&String, &Member)| other.database().is_some_and(|(_, own)| own.id == resource.id);
+            release.is_none() || uses(member, resource) || !cluster.services().any(is_it)
+        };
         let service = RevisionService {
             app: member.app.id.clone(),
             release: release.map(|release| release.id.clone()),
             version: release.map_or(0, |release| release.version),
             volumes: specs.flat_map(|spec| mounted(&member.app, spec)).into_set(),
-            resources: member.resources.iter().map(|resource| resource.id.clone()).into_set(),
-            is_held: plan.services.iter().any(|own| own.change.service == *name && own.change.is_held),
+            resources: member.resources.iter().filter(is_used).map(|resource| resource.id.clone()).into_set(),
+            held_at: if is_held { member.rolled_back_to } else { None },
         };
         services.insert(name.clone(), service);
     }
     let description = match (request.reuses, &request.promotes) {
         (Some(Reuse::Rollback(number)), _) => format!("rollback to revision {number}"),
-        (Some(Reuse::Variables), _) => "variables".into(),
-        (None, Some(source)) => format!("promotion from {source}"),
+        (_, Some(source)) => format!("promotion from {source}"),
+        (Some(Reuse::Variables), None) => "variables".into(),
         (None, None) => "deployment".into(),
     };
     let variables =
@@ -69,7 +79,47 @@ pub fn revision(request: &ComposeProject, plan: &Plan, cluster: &Cluster) -> Rev
     Revision { commit: request.revision.clone(), services, variables, description, ..Revision::default() }
 }
 
-/// The request that deploys a stored revision. Each service gets the code of a release, so nothing is built.
+/// Give a service of a file the settings that it had in an earlier one, with the databases and variables that those need.
+pub fn keep_held(
+    service: &str,
+    (revision, file): (&mut Revision, &mut ComposeProject),
+    (earlier, earlier_file): (&Revision, &ComposeProject),
+) {
+    let name_now = |revision: &Revision, name: &str| {
+        let app = &earlier.services.get(name)?.app;
+        revision.services.iter().find(|(_, one)| one.app == *app).map(|(now, _)| now.clone())
+    };
+    let found = earlier.services.iter().find(|(name, _)| name_now(revision, name).as_deref() == Some(service));
+    let Some((recorded, mut spec)) =
+        found.and_then(|(name, one)| Some((one, earlier_file.services.get(name)?.clone())))
+    else {
+        return;
+    };
+    for (name, other) in &earlier.services {
+        let is_its_database = other.release.is_none() && !other.resources.is_disjoint(&recorded.resources);
+        match (name_now(revision, name), earlier_file.services.get(name)) {
+            (Some(now), _) if now != *name && now != service => drop(spec.links.insert(name.clone(), now)),
+            (None, Some(database)) if is_its_database && !file.services.contains_key(name) => {
+                file.services.insert(name.clone(), database.clone());
+                revision.services.insert(name.clone(), other.clone());
+            }
+            _ => {}
+        }
+    }
+    // Two files may order the services differently, and all of these run already.
+    spec.depends_on.retain(|other, _| revision.services.get(other).is_some_and(|one| one.release.is_none()));
+    spec.links.retain(|_, other| file.services.contains_key(other));
+    for (name, variable) in &earlier_file.variables {
+        let mut needed = [&variable.url, &variable.host, &variable.service].into_iter().flatten();
+        if needed.all(|other| file.services.contains_key(other)) {
+            file.variables.entry(name.clone()).or_insert_with(|| variable.clone());
+        }
+    }
+    file.services.insert(service.into(), spec);
+}
+
+/// The request that deploys a stored revision. Each service gets the code of a release, so nothing is built. `deleted` has the apps that
+/// can return from the trash.
 ///
 /// # Errors
 /// If the app of one of its services is gone.
@@ -77,12 +127,21 @@ pub fn reuse(
     how: Reuse,
     (revision, mut file): (&Revision, ComposeProject),
     cluster: &Cluster,
+    deleted: &BTreeMap<AppId, AppName>,
 ) -> Result<ComposeProject, ApiError> {
     let mut gone = Vec::new();
     for (name, spec) in &mut file.services {
         let Some(recorded) = revision.services.get(name) else { continue };
-        let Some((service, member)) = cluster.services().find(|(_, member)| member.app.id == recorded.app) else {
-            gone.push(name.as_str());
+        let in_trash = if recorded.release.is_some() { deleted.get(&recorded.app) } else { None };
+        // A service that was dropped and added again has a new app of the same name.
+        let is_it = |app: &App| app.id == recorded.app || in_trash == Some(&app.name);
+        let Some((service, member)) = cluster.services().find(|(_, member)| is_it(&member.app)) else {
+            match in_trash {
+                Some(app) if !cluster.members.contains_key(name) => {
+                    (spec.settings.app, spec.release) = (Some(app.clone()), recorded.release.clone());
+                }
+                _ => gone.push(name.as_str()),
+            }
             continue;
         };
         if service != name {

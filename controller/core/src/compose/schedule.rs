@@ -27,6 +27,8 @@ pub enum Step {
     Create(Map),
     /// Make an existing app that of the service, with this metadata.
     Adopt(Map),
+    /// Bring the app back from the trash, without jobs.
+    Undelete,
     /// Change the release of the project's own app.
     Store(Secrets),
     /// Fail, because nobody has set these variables of the project's own app.

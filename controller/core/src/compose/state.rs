@@ -74,6 +74,8 @@ pub struct Cluster {
     pub deleted_home: Option<AppName>,
     /// The apps in the trash of the request's services that have no other.
     pub deleted: BTreeMap<String, AppName>,
+    /// The resources that a service has used in a revision.
+    pub used: BTreeSet<ResourceId>,
 }
 
 impl Cluster {
@@ -137,8 +139,10 @@ pub struct Member {
     pub is_busy: bool,
     /// The state of the release command of its deployment, if that pauses for the run that observes it.
     pub command: Command,
-    /// Whether it was rolled back to older code since the file was applied.
-    pub is_rolled_back: bool,
+    /// The number of the older release that it was rolled back to since the file was applied.
+    pub rolled_back_to: Option<u64>,
+    /// Whether its app is in the trash, from which a rollback brings it back.
+    pub is_deleted: bool,
     /// The service that it was, if the file gives its app to another.
     pub renamed_from: Option<String>,
     /// Whether its last deployment left its job running, and that is still not up.
@@ -171,7 +175,8 @@ impl Member {
             counts: BTreeMap::new(),
             is_busy: false,
             command: Command::None,
-            is_rolled_back: false,
+            rolled_back_to: None,
+            is_deleted: false,
             renamed_from: None,
             is_late: false,
             has_jobs: false,

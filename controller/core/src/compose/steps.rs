@@ -28,7 +28,7 @@ use super::state::{
     Cluster, META_APPLIED, META_COPY, META_DEPENDS_ON, META_MANAGED, META_OWNED, META_REFERENCES, META_REPLICAS,
     META_STOPPED, META_VOLUMES, Member, Settings,
 };
-use super::target::{Inputs, META_AFTER, Target};
+use super::target::{BEFORE_FIRST, Inputs, META_AFTER, Target};
 use super::variables::{self, Resolved, Secrets};
 use super::volume_names::VolumeNames;
 use super::{drift, names};
@@ -100,7 +100,7 @@ pub fn plan(name: &str, written: &ComposeProject, cluster: &Cluster) -> Result<P
                 |(_, step)| !matches!(step, Step::Unset(item) if !matches!(item, Item::Route(_) | Item::Task(..))),
             );
             own.change.changes.clear();
-            let is_shared = is_shared(member, project, cluster, &targets);
+            let is_shared = is_shared(member, &plan, cluster, &targets);
             // A later rollback may need the app again.
             let is_kept = project.reuses.is_some() || (member.holds_data() && (is_shared || !project.deletes_data));
             own.retire(member, is_kept);
@@ -128,14 +128,18 @@ fn of_service(service: &str, error: ApiError) -> ApiError {
 }
 
 /// Whether a service of the files uses a volume or a resource of an app.
-fn is_shared(member: &Member, project: &ComposeProject, cluster: &Cluster, targets: &Targets<'_>) -> bool {
+fn is_shared(member: &Member, plan: &Plan, cluster: &Cluster, targets: &Targets<'_>) -> bool {
     let id = &member.app.id;
     let mut containers = targets.values().filter_map(|target| target.spec.container.as_ref());
-    let mut users = cluster.services().filter(|(service, _)| project.services.contains_key(*service));
-    // A managed service that the file drops is detached from the others.
-    containers.any(|container| container.volume_owners.values().any(|owner| owner == id))
-        || (member.database().is_none()
-            && users.any(|(_, user)| user.resources.iter().any(|resource| resource.apps.first() == Some(id))))
+    if containers.any(|container| container.volume_owners.values().any(|owner| owner == id)) {
+        return true;
+    }
+    // A managed service that the file drops is detached from the others, unless they are held.
+    let changes = plan.services.iter().map(|service| &service.change);
+    let users = changes.filter(|change| !change.is_dropped && (change.is_held || member.database().is_none()));
+    let mut resources =
+        users.filter_map(|change| cluster.members.get(&change.service)).flat_map(|user| &user.resources);
+    resources.any(|resource| resource.apps.first() == Some(id))
 }
 
 /// The steps of the project's own app, if it has or needs one.
@@ -167,6 +171,10 @@ fn home(name: &str, resolved: &Resolved, cluster: &Cluster) -> Result<Option<Ser
         if !missing.is_empty() {
             own.change.notes.push(format!("warning: needs a value for {missing}"));
             own.add(Phase::Create, Step::Require(resolved.missing.clone()), "");
+        }
+        if project.previews.as_ref().is_some_and(|one| (one.fork || one.source.is_some()) && one.scrub.is_empty()) {
+            let text = "warning: previews get data that no `scrub` has cleaned, and any branch's file can publish it";
+            own.change.notes.push(text.into());
         }
         let mut owned = Owned::default();
         own.set_items(
@@ -242,7 +250,9 @@ impl ServicePlan {
         let has_url = member.map_or(Some(cluster.preview().is_none()), |member| member.stranger);
         meta.extend(has_url.map(|has_url| (META_PUBLISHED.into(), String::from(if has_url { "url" } else { "" }))));
         let Some(member) = member else { return self.steps.push((Phase::Create, Step::Create(meta))) };
-        if member.stranger.is_some() {
+        if member.is_deleted {
+            self.add(Phase::Create, Step::Undelete, "returns from the trash");
+        } else if member.stranger.is_some() {
             self.add(Phase::Create, Step::Adopt(meta), "joins the project");
         } else if let Some(old) = &member.renamed_from {
             self.add(Phase::Create, Step::Adopt(meta), &format!("was the service {old}"));
@@ -267,6 +277,9 @@ impl ServicePlan {
     }
 
     pub(super) fn add(&mut self, phase: Phase, step: Step, change: &str) {
+        if self.change.is_held && !step.suits_hold(phase) {
+            return;
+        }
         self.steps.push((phase, step));
         if !change.is_empty() && !self.change.changes.iter().any(|known| known == change) {
             self.change.changes.push(change.into());
@@ -279,7 +292,7 @@ impl ServicePlan {
         }
     }
 
-    fn deploys(&self) -> bool {
+    pub(super) fn deploys(&self) -> bool {
         self.steps.iter().any(|(_, step)| step.is_attempt() || *step == Step::Resume)
     }
 
@@ -342,41 +355,8 @@ impl ServicePlan {
         self.change.notes.extend(member.holds_data().then(|| format!("the app is kept with {data}")));
     }
 
-    /// The steps of a service that was rolled back, if the file still has what it was rolled back from, or else those of [`Self::run`].
-    fn run_or_hold(
-        &mut self,
-        inputs: Inputs<'_>,
-        context: (&Databases<'_>, &Resolved),
-        earlier: &Plan,
-    ) -> Result<Target, ApiError> {
-        let is_explicit = inputs.project.reuses.is_some();
-        let member = inputs.member().filter(|member| member.is_rolled_back && member.is_on() && !is_explicit);
-        if let Some((current, applied)) = member.and_then(|member| member.release.as_ref().zip(member.applied.as_ref()))
-        {
-            let mut before = inputs.cluster.clone();
-            let member = before.members.get_mut(inputs.service).expect("the service has an app");
-            member.release = member.applied.take();
-            let mut held = self.clone();
-            let target = held.run(Inputs { cluster: &before, ..inputs }, context, earlier)?;
-            if !held.deploys() {
-                // The counts are those of another release's process types.
-                held.steps.retain(|(_, step)| !matches!(step, Step::Scale(_)));
-                held.change.is_held = true;
-                held.change.remind(format!(
-                    "was rolled back, and keeps v{} until its files or settings change; `slipway rollback v{} --app {}` ends that",
-                    current.version, applied.version, held.change.app
-                ));
-                *self = held;
-                return Ok(target);
-            }
-        }
-        let target = self.run(inputs, context, earlier)?;
-        self.find_abandoned(inputs, context.0, &target);
-        Ok(target)
-    }
-
     /// The steps of a service that runs its image. `earlier` has the services that it depends on.
-    fn run(
+    pub(super) fn run(
         &mut self,
         inputs: Inputs<'_>,
         (databases, resolved): (&Databases<'_>, &Resolved),
@@ -476,9 +456,8 @@ impl ServicePlan {
                 .drift
                 .extend(current.iter().flat_map(|current| drift::of(member, &target.release((*current).clone()))));
             // A service that goes back is held against the release that the files gave it last.
-            let version = |release: &types::app::Release| release.original_version();
-            let is_back =
-                inputs.project.reuses.is_some() && member.applied.as_ref().map(version) > current.map(version);
+            let Inputs { project, .. } = inputs;
+            let is_back = project.reuses.is_some() && project.promotes.is_none() && member.rolled_back_to.is_some();
             self.record(member, &owned, if is_back { None } else { current.map(|release| &release.id) });
         }
         Ok(target)
@@ -501,9 +480,12 @@ impl ServicePlan {
     fn note_reuse(&mut self, inputs: Inputs<'_>, target: &mut Target) {
         if let Some(Reuse::Rollback(_)) = inputs.project.reuses {
             let code = inputs.own().release.as_ref().and_then(|id| inputs.cluster.codes.get(id));
-            target.copy_of = code.map(types::app::Release::original_version);
+            let is_own =
+                |code: &types::app::Release| inputs.member().is_some_and(|member| member.app.id == code.app_id);
+            target.copy_of = code.map(|code| if is_own(code) { code.original_version() } else { BEFORE_FIRST });
         }
         if inputs.project.reuses == Some(Reuse::Variables)
+            && inputs.project.promotes.is_none()
             && target.order.as_ref().is_some_and(|order| target.meta.get(META_BUILD) != Some(&order.digest))
         {
             self.change.remind(
@@ -564,8 +546,9 @@ impl ServicePlan {
         prepare.set(&member.app, META_HOSTS, text(&all));
         all.retain(|host, to| hosts.contains_key(host) || staying.contains(to));
         finish.set(&member.app, META_HOSTS, text(&all));
-        let is_same = prepare == Settings::default() && finish == Settings::default();
-        self.change.changes.extend((!is_same).then(|| "network".into()));
+        if prepare != Settings::default() || (finish != Settings::default() && !self.change.is_held) {
+            self.change.changes.push("network".into());
+        }
 
         prepare.set(&member.app, META_MANAGED, String::new());
         prepare.set(&member.app, META_COPY, String::new());

@@ -30,6 +30,9 @@ pub(super) const META_AFTER: &str = "compose.after";
 /// The time for which old jobs go on after the new ones are up, in which all hosts move their virtual addresses.
 const SETTLE_S: u32 = 2;
 
+/// The number that a release is a copy of, if it has the code of an earlier app of its service.
+pub const BEFORE_FIRST: u64 = 0;
+
 /// The variables that a list of changes names.
 const NAMED_MAX: usize = 6;
 

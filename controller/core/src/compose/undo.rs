@@ -85,7 +85,7 @@ pub fn undo(baseline: &[Baseline], cluster: &Cluster) -> Plan {
         if !member.is_late && !before.was_managed {
             let taken = &written_volumes(member) - &before.volumes;
             let has_taken_over = baseline.iter().any(|other| other.was_on && !other.volumes.is_disjoint(&taken));
-            own.go_back(before, member, has_taken_over);
+            own.go_back(cluster, before, member, has_taken_over);
         }
         own.is_late = false;
         services.push(own);
@@ -129,7 +129,7 @@ impl ServicePlan {
         }
     }
 
-    fn go_back(&mut self, before: &Baseline, member: &Member, has_taken_over: bool) {
+    fn go_back(&mut self, cluster: &Cluster, before: &Baseline, member: &Member, has_taken_over: bool) {
         let addresses = before.addresses.iter().filter_map(|word| Address::parse(word)).into_set();
         let published = Address::published(&member.app);
         // The old jobs may have something else on that port.
@@ -156,7 +156,10 @@ impl ServicePlan {
             META_HOSTS,
             Vec::from_iter(hosts.iter().map(|(host, to)| alloc::format!("{host}={to}"))).join(" "),
         );
-        let mut last = Settings { unlink: &member.links - &before.links, ..Settings::default() };
+        // A link to a datastore belongs to its attachment, which stays.
+        let mut unlink = &member.links - &before.links;
+        unlink.retain(|id| cluster.members.values().any(|other| other.app.id == *id));
+        let mut last = Settings { unlink, ..Settings::default() };
         for key in [META_HOSTS, META_DEPENDS_ON] {
             last.set(&member.app, key, before.meta.get(key).cloned().unwrap_or_default());
         }

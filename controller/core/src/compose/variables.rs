@@ -58,6 +58,11 @@ pub(super) fn is_secret(variable: &ProjectVariable) -> bool {
     variable.generate.is_some() || variable.stored || !variable.command.is_empty()
 }
 
+/// Whether a text of the file has one of the project's variables.
+pub(super) fn has_reference(project: &ComposeProject, text: &str) -> bool {
+    project.variables.keys().any(|name| text.contains(&reference(name)))
+}
+
 /// Whether a project needs an app of its own.
 #[must_use]
 pub fn needs_home(project: &ComposeProject) -> bool {
@@ -265,7 +270,7 @@ pub fn preview_environment(file: &ComposeProject, service: &str, values: &Map, u
     let mut environment = Map::new();
     for (name, text) in file.preview_environments.get(service).into_iter().flatten() {
         if let Ok(value) = resolver.expand(text, 0, &mut BTreeSet::new())
-            && !file.variables.keys().any(|other| value.contains(&reference(other)))
+            && !has_reference(file, &value)
         {
             environment.insert(name.clone(), value);
         }

@@ -60,7 +60,7 @@ fn identity(mount: &ComposeVolume) -> Option<String> {
     Some(name.replace([' ', '=', KEY], "_"))
 }
 
-fn recorded(member: &Member) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn recorded(member: &Member) -> impl Iterator<Item = (&str, &str)> {
     member.app.meta.get(META_VOLUMES).into_iter().flat_map(|text| text.split(' ')).filter_map(|one| one.split_once('='))
 }
 

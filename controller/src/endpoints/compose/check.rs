@@ -75,6 +75,7 @@ fn plan_for(
         let change = match step {
             Some(Step::Create(_)) => "to be created".to_owned(),
             Some(Step::Adopt(_)) => "to join the project".to_owned(),
+            Some(Step::Undelete) => "to return from the trash".to_owned(),
             Some(Step::Remove) => "to be deleted".to_owned(),
             Some(Step::Set(item) | Step::Unset(item)) => format!("a change of its {}", item.key()),
             Some(Step::Publish(_) | Step::Unpublish(_)) => "a change of its routes".to_owned(),
@@ -243,7 +244,10 @@ fn check_service(
     for (_, step) in &plan.steps {
         match step {
             Step::Create(_) if cluster.preview().is_some() => {}
-            Step::Adopt(_) => execute::check_adoption(&Caller::of(call), &app)?,
+            Step::Adopt(_) if cluster.members[&plan.change.service].stranger.is_some() => {
+                execute::check_adoption(&Caller::of(call), &app)?;
+            }
+            Step::Undelete => names::check_free(controller, &app.name, None)?,
             Step::Require(names) if cluster.home().is_some() => {
                 return Err(execute::missing_variables(&app.name, names));
             }
@@ -295,8 +299,11 @@ fn check_service(
 
 fn check_new_app(controller: &Controller, call: &Call, app: &App, meta: &Map) -> Result<(), ApiError> {
     apps::new::check_new(&Caller::of(call), &execute::new_app(&app.name, meta))?;
-    let hint =
-        "choose another project name with --project-name, rename that app, or add it to the project with --adopt";
+    let hint = if meta.contains_key(compose::META_APP) {
+        "change or remove `app` in the service's x-slipway, or add that app to the project with --adopt"
+    } else {
+        "choose another project name with --project-name, rename that app, or add it to the project with --adopt"
+    };
     names::check_free(controller, &app.name, None).map_err(|error| error.hint(hint))?;
     // A renamed app keeps its services, and the new one then gets another prefix.
     if names::service_prefix(&controller.store, &app.id, &app.name)?.is_none()

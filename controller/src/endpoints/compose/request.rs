@@ -1,17 +1,19 @@
 //! Turns a request into the project that is run: confined if it is for a preview, and with the code that it takes from another.
 
+use std::collections::BTreeSet;
+
 use api::controller::READS_EXTENSION;
-use api::objects::{ARTIFACTS, RELEASES};
+use api::objects::ARTIFACTS;
 use controller_core::compose::{self, Cluster, Member, Plan};
 use data_encoding::HEXLOWER;
 use rpc_server::serve::Call;
 use sha2::{Digest as _, Sha256};
 use types::access::{Grant, Principal, Role};
 use types::app::{App, Release};
-use types::compose::{Builder, ComposeProject, META_BUILD, ServiceSettings};
+use types::compose::{Builder, ComposeProject, META_BUILD, META_PROJECT, ServiceSettings};
 use types::{ApiError, ArtifactId, Code, Fault};
 
-use super::check;
+use super::{check, stored};
 use crate::changes::images;
 use crate::changes::previews::sleep;
 use crate::endpoints::harms;
@@ -21,7 +23,6 @@ use crate::records::change::{self, By, Change, json};
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{permissions, projects};
-use types::project::{REVISIONS_MAX, Reuse};
 
 /// A request that has passed all checks.
 pub(super) struct Request {
@@ -41,9 +42,11 @@ impl Request {
         let name = call.param(0);
         let members = observe::cluster(controller, name, None)?;
         check::role(call, &members, Role::AppDeploy)?;
-        let stored = asked.reuses.map(|how| reuse(controller, (name, &members), how)).transpose()?;
+        let stored = asked.reuses.map(|how| stored::request(controller, (name, &members), how)).transpose()?;
         let asked = match stored {
-            Some(stored) => &ComposeProject { expects: asked.expects.clone(), ..stored },
+            Some(stored) => {
+                &ComposeProject { expects: asked.expects.clone(), promotes: asked.promotes.clone(), ..stored }
+            }
             None => check_client(call, asked, &members).map(|()| asked)?,
         };
         let group = members.home().map(|home| &home.app).filter(|app| app.preview.is_some());
@@ -53,7 +56,7 @@ impl Request {
                 let (project, notes) = compose::confine(asked, preview);
                 (project, notes, within(call, group)?)
             }
-            None => (asked.clone(), [].into(), call.clone()),
+            None => (localized(controller, (name, &members), asked)?, [].into(), call.clone()),
         };
         for task in project.services.values_mut().flat_map(|service| service.settings.tasks.values_mut()) {
             task.schedule = calendar::timetable::canonical(&task.schedule);
@@ -92,32 +95,21 @@ impl Request {
     }
 }
 
-/// The request that deploys a stored revision.
-fn reuse(controller: &Controller, (name, cluster): (&str, &Cluster), how: Reuse) -> Result<ComposeProject, ApiError> {
-    let store = &controller.store;
-    let Some(record) = projects::of(store, name, cluster)? else {
-        let error = Fault::NoReleaseBefore.error(format!("project {name:.100} has no revision"));
-        return Err(error.hint("each deployment of the project records one"));
-    };
-    let number = if let Reuse::Rollback(number) = how { number } else { record.revision };
-    let revision = projects::revision(store, name, number)?.ok_or_else(|| {
-        let error = Fault::ReleaseNotFound.error(format!("project {name} has no revision {number}"));
-        error.hint(format!("`slipway project releases --project-name {name}` lists the last {REVISIONS_MAX}"))
-    })?;
-    let file = projects::file(controller, store, name, number)?.ok_or_else(|| {
-        let text = format!("the key that sealed the file of revision {number} is lost");
-        ApiError::new(Code::SecretKeyMissing, text).hint("deploy its files again")
-    })?;
-    let request = compose::reuse(how, (&revision, file), cluster)?;
-    for (service, id) in request.services.iter().filter_map(|(service, spec)| Some((service, spec.release.as_ref()?))) {
-        if RELEASES.get(store, &[id.as_str()])?.is_none() {
-            let text = format!("the release that service {service} had in revision {number} was deleted");
-            return Err(Fault::ReleaseNotFound.error(text).hint(
-                "choose a later revision, or deploy its files again; `slipway releases keep` sets how many are kept",
-            ));
+/// The request with the names that its apps and volumes have in this environment.
+fn localized(
+    controller: &Controller,
+    (name, cluster): (&str, &Cluster),
+    asked: &ComposeProject,
+) -> Result<ComposeProject, ApiError> {
+    let mut taken = BTreeSet::new();
+    for app in asked.services.values().filter_map(|service| service.settings.app.as_ref()) {
+        if observe::named(controller, app)?.is_some_and(|other| other.meta.contains_key(META_PROJECT)) {
+            taken.insert(app.clone());
         }
     }
-    Ok(request)
+    let mut project = asked.clone();
+    compose::localize(name, &mut project, cluster, &taken);
+    Ok(project)
 }
 
 /// An earlier client ignores `x-slipway`, so its request would remove those settings and empty the secrets.
@@ -164,6 +156,19 @@ fn promote(
     let from = observe::cluster(controller, source, None)?;
     check::role(&call.with_params(&[source]), &from, Role::AppRead)?;
     let mut notes = std::collections::BTreeMap::new();
+    if project.reuses.is_some() {
+        if let Some((service, _)) =
+            from.services().find(|(service, member)| member.jobs() > 0 && !project.services.contains_key(*service))
+        {
+            let error =
+                Fault::Conflict.error(format!("project {} lacks the service {service} of {source}", call.param(0)));
+            return Err(
+                error.hint("promote the files too, in their directory: slipway project promote --environment NAME")
+            );
+        }
+        project.revision =
+            projects::latest(&controller.store, source, &from)?.map(|latest| latest.commit).unwrap_or_default();
+    }
     for (service, spec) in &mut project.services {
         let target = own.members.get(service);
         let is_managed = spec.settings.managed.is_some() || target.is_some_and(|member| member.database().is_some());

@@ -146,7 +146,9 @@ impl Executor<'_> {
         match step {
             Step::Create(_) | Step::Image | Step::Fill(_) => {}
             Step::Adopt(meta) => {
-                check_adoption(caller, app)?;
+                if member.stranger.is_some() {
+                    check_adoption(caller, app)?;
+                }
                 self.change_app(app, |app| {
                     app.meta.extend(meta.clone());
                     if !meta.contains_key(compose::META_APP) {
@@ -155,6 +157,7 @@ impl Executor<'_> {
                     Ok(Change::new())
                 })?;
             }
+            Step::Undelete => self.undelete(app)?,
             Step::Store(change) => secrets::store(controller, caller, app, change)?,
             Step::Require(names) => return Err(missing_variables(&app.name, names)),
             Step::Set(item) => Items { controller, caller, member }.set(item)?,
@@ -185,6 +188,23 @@ impl Executor<'_> {
             }
         }
         Ok(None)
+    }
+
+    fn undelete(self, app: &App) -> Result<(), ApiError> {
+        let (controller, id) = (self.controller, app.id.as_str());
+        trash::delete::finish(controller, id)?;
+        controller.writer.commit(self.caller, || {
+            let found = records::projects::deleted_service(&controller.store, &app.id)?;
+            let (mut row, _) = found.ok_or_else(|| records::trash::missing(id))?;
+            let deleted = row.value.app.as_mut().expect("the record is that of an app");
+            // Its jobs start with the other services.
+            deleted.formations.clear();
+            let deleted = deleted.clone();
+            let (change, _) = trash::undelete::begin(controller, &row, &deleted, &self.caller.principal.grant, None)?;
+            let message = format!("app {} was undeleted by a rollback of its project", app.name);
+            Ok((records::trash::announce(&controller.store, change, "undelete", &row.value, &message)?, ()))
+        })?;
+        trash::undelete::finish(controller, id).map(drop)
     }
 
     /// Commit a change together with the app that `build` has edited.
@@ -321,6 +341,7 @@ impl Executor<'_> {
             meta: target.meta.clone(),
             processes,
             description: match target.copy_of {
+                Some(compose::BEFORE_FIRST) => "rollback of the project".to_owned(),
                 Some(version) => format!("rollback of the project, to the code of v{version}"),
                 None => format!("compose up{reasons}"),
             },

@@ -4,10 +4,12 @@ use api::cell::{ENDED, LINKS};
 use api::objects::{APP_NAMES, ARTIFACTS, RELEASES};
 use controller_core::compose::{self, Cluster, Command, Member, is_member};
 use stdx::IntoTree as _;
+use store_client::StoreClient;
 use types::app::{App, Deployment, Map, Release};
 use types::compose::{ComposeProject, HOME, META_PROJECT};
 use types::host::EndCause;
 use types::job::DownReason;
+use types::project::Reuse;
 use types::{ApiError, AppId, AppName, ReleaseId, VolumeName};
 
 use super::{commands, copy, items};
@@ -17,7 +19,7 @@ use crate::records::deployments;
 use crate::records::lookup::find_app_by_id;
 use crate::records::resources::{self, operation};
 use crate::records::state::Controller;
-use crate::records::{jobs, secrets, trash};
+use crate::records::{jobs, projects, secrets, trash};
 
 /// Whether a deployment or a resource operation of the app is in progress.
 pub(crate) fn is_busy(controller: &Controller, app: &App) -> Result<bool, ApiError> {
@@ -82,8 +84,8 @@ fn strangers(
     Ok(found)
 }
 
-/// Give the app of a dropped service to the new service that names it. Returns the old name of each such service.
-fn rename(project: &ComposeProject, members: &mut [(String, App)]) -> Map {
+/// Give the app of a dropped service to the new service that has its name. Returns the old name of each such service.
+fn rename(name: &str, project: &ComposeProject, members: &mut [(String, App)]) -> Map {
     let mut renamed = Map::new();
     for (service, spec) in &project.services {
         if members.iter().any(|(known, _)| known == service) {
@@ -91,7 +93,8 @@ fn rename(project: &ComposeProject, members: &mut [(String, App)]) -> Map {
         }
         let is_dropped =
             |old: &String| old != HOME && !project.services.contains_key(old) && !project.disabled.contains(old);
-        let is_named = |app: &App| spec.settings.app.as_ref() == Some(&app.name);
+        let wanted = spec.settings.app.clone().or_else(|| compose::app_name(name, service).ok());
+        let is_named = |app: &App| wanted.as_ref() == Some(&app.name);
         if let Some((old, _)) = members.iter_mut().find(|(old, app)| is_dropped(old) && is_named(app)) {
             renamed.insert(service.clone(), std::mem::replace(old, service.clone()));
         }
@@ -108,7 +111,7 @@ pub(crate) fn cluster(
     let store = &controller.store;
     let mut found = members(controller, name)?;
     let count = found.len();
-    let renamed = request.map(|project| rename(project, &mut found)).unwrap_or_default();
+    let renamed = request.map(|project| rename(name, project, &mut found)).unwrap_or_default();
     found.extend(request.map(|project| strangers(controller, name, project, &found)).transpose()?.unwrap_or_default());
     // Before everything else: an app that is not busy then has the result of its last deployment.
     let mut apps = Vec::new();
@@ -149,7 +152,14 @@ pub(crate) fn cluster(
         let release = RELEASES.get(store, &[id.as_str()])?.map(|row| Release { env: Map::new(), ..row.value });
         cluster.codes.extend(release.map(|release| (id.clone(), release)));
     }
-    let releases = cluster.members.values().flat_map(|member| &member.release).chain(cluster.codes.values());
+    if let Some(project) = request {
+        add_deleted(controller, project, &mut cluster)?;
+    }
+    let releases = cluster
+        .members
+        .values()
+        .flat_map(|member| member.release.iter().chain(&member.applied))
+        .chain(cluster.codes.values());
     let requested = specs().flat_map(|service| &service.artifact);
     for id in releases.flat_map(|release| &release.artifacts).chain(requested).cloned().into_set() {
         let image = ARTIFACTS.get(store, &[id.as_str()])?.and_then(|row| row.value.image);
@@ -160,28 +170,57 @@ pub(crate) fn cluster(
         if let Ok(usual) = compose::app_name(name, HOME) {
             cluster.is_name_taken = is_meant(&usual) || named(controller, &usual)?.is_some();
         }
-        if count > 0 && compose::needs_home(project) && cluster.home().is_none_or(|home| home.stranger.is_some()) {
-            let is_home = |app: &App| is_member(name, app).is_some_and(|service| service == HOME);
-            let deleted = trash::select(store, |record| record.app.as_ref().is_some_and(|one| is_home(&one.app)))?;
-            cluster.deleted_home = deleted.into_iter().find_map(|row| Some(row.value.app?.app.name));
+        if count > 0 {
+            note_trash(store, name, project, &mut cluster)?;
         }
-        let is_missing = |service: &String| {
-            project.services.contains_key(service)
-                && cluster.members.get(service).is_none_or(|member| member.database().is_none())
-        };
-        if count > 0
-            && project.services.iter().any(|(service, spec)| {
-                is_missing(service) && (spec.settings.managed.is_some() || !cluster.members.contains_key(service))
-            })
-        {
-            let is_meant = |app: &App| compose::is_managed(app) && is_member(name, app).is_some_and(is_missing);
-            let deleted = trash::select(store, |record| record.app.as_ref().is_some_and(|one| is_meant(&one.app)))?;
-            let apps = deleted.into_iter().filter_map(|row| Some(row.value.app?.app));
-            cluster.deleted = apps.filter_map(|app| Some((is_member(name, &app)?.clone(), app.name))).collect();
-        }
+        cluster.used = projects::of(store, name, &cluster)?.map(|record| record.resources).unwrap_or_default();
         items::observe(controller, name, project, &mut cluster)?;
     }
     Ok(cluster)
+}
+
+/// Add the apps in the trash whose releases a rollback names.
+fn add_deleted(controller: &Controller, project: &ComposeProject, cluster: &mut Cluster) -> Result<(), ApiError> {
+    if !matches!(project.reuses, Some(Reuse::Rollback(_))) {
+        return Ok(());
+    }
+    for (service, spec) in &project.services {
+        if !cluster.members.contains_key(service)
+            && let Some(release) = spec.release.as_ref().and_then(|id| cluster.codes.get(id))
+            && let Some((_, app)) = projects::deleted_service(&controller.store, &release.app_id)?
+        {
+            cluster.members.insert(service.clone(), Member { is_deleted: true, ..member(controller, app, true)? });
+        }
+    }
+    Ok(())
+}
+
+/// Note the project's own app and its managed services, if the request needs them and they are in the trash.
+fn note_trash(
+    store: &StoreClient,
+    name: &str,
+    project: &ComposeProject,
+    cluster: &mut Cluster,
+) -> Result<(), ApiError> {
+    let deleted = |is_meant: &dyn Fn(&App) -> bool| {
+        let rows = trash::select(store, |record| record.app.as_ref().is_some_and(|one| is_meant(&one.app)))?;
+        Ok::<_, ApiError>(Vec::from_iter(rows.into_iter().filter_map(|row| Some(row.value.app?.app))))
+    };
+    if compose::needs_home(project) && cluster.home().is_none_or(|home| home.stranger.is_some()) {
+        let homes = deleted(&|app| is_member(name, app).is_some_and(|service| service == HOME))?;
+        cluster.deleted_home = homes.into_iter().next().map(|app| app.name);
+    }
+    let is_missing = |service: &String| {
+        project.services.contains_key(service)
+            && cluster.members.get(service).is_none_or(|member| member.database().is_none())
+    };
+    if project.services.iter().any(|(service, spec)| {
+        is_missing(service) && (spec.settings.managed.is_some() || !cluster.members.contains_key(service))
+    }) {
+        let apps = deleted(&|app| compose::is_managed(app) && is_member(name, app).is_some_and(is_missing))?;
+        cluster.deleted = apps.into_iter().filter_map(|app| Some((is_member(name, &app)?.clone(), app.name))).collect();
+    }
+    Ok(())
 }
 
 pub(super) fn member(controller: &Controller, app: App, is_opened: bool) -> Result<Member, ApiError> {
@@ -200,10 +239,9 @@ pub(super) fn member(controller: &Controller, app: App, is_opened: bool) -> Resu
     let applied = member.applied_id().filter(|id| member.app.release.as_ref().is_some_and(|own| own.as_str() != *id));
     let applied = applied.filter(|id| ReleaseId::parse(id).is_ok()).map(|id| RELEASES.get(store, &[id])).transpose()?;
     let applied = applied.flatten().map(|row| row.value).filter(|release| release.app_id == id);
-    member.is_rolled_back = match &applied {
-        Some(applied) => is_rolled_back(controller, &member, applied)?,
-        None => false,
-    };
+    if let Some(applied) = &applied {
+        member.rolled_back_to = rolled_back_to(controller, &member, applied)?;
+    }
     if !is_opened {
         return Ok(member);
     }
@@ -215,21 +253,28 @@ pub(super) fn member(controller: &Controller, app: App, is_opened: bool) -> Resu
     Ok(member)
 }
 
-/// Whether an app has gone back to a release before `applied` since that ran. A later change of its settings keeps that code.
-fn is_rolled_back(controller: &Controller, member: &Member, applied: &Release) -> Result<bool, ApiError> {
-    let is_older = |release: &Release| release.original_version() < applied.original_version();
-    if member.release.as_ref().is_some_and(is_older) {
-        return Ok(true);
+/// The release before `applied` that an app has gone back to since that ran. A later change of its settings keeps that code.
+fn rolled_back_to(controller: &Controller, member: &Member, applied: &Release) -> Result<Option<u64>, ApiError> {
+    let applied_version = applied.original_version();
+    let number = |release: &Release| match release.original_version() {
+        version if version == applied_version => None,
+        compose::BEFORE_FIRST => Some(release.version),
+        version => Some(version),
+    };
+    if let Some(release) = member.release.as_ref().filter(|release| release.original_version() <= applied_version) {
+        return Ok(number(release));
     }
     let all = deployments::of_app(controller, &member.app)?;
+    if all.iter().all(|one| one.new_release != applied.id) {
+        return Ok(None);
+    }
     for deployment in all.iter().filter(|one| one.took_effect()).take_while(|one| one.new_release != applied.id) {
-        match RELEASES.get(&controller.store, &[deployment.new_release.as_str()])?.map(|row| row.value) {
-            Some(release) if release.original_version() == applied.original_version() => return Ok(false),
-            Some(release) if is_older(&release) => return Ok(all.iter().any(|one| one.new_release == applied.id)),
-            _ => {}
+        let release = RELEASES.get(&controller.store, &[deployment.new_release.as_str()])?;
+        if let Some(row) = release.filter(|row| row.value.original_version() <= applied_version) {
+            return Ok(number(&row.value));
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
 /// Whether jobs of a release have ended by themselves, and all with status 0.

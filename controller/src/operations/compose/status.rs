@@ -46,14 +46,14 @@ pub(crate) fn of(
             };
             Some(ComposeAddress { url, target: route.policy.target_port.or(port)? })
         };
-        let recorded = latest.and_then(|latest| latest.services.get(service)).filter(|one| one.app == member.app.id);
+        let recorded = latest.and_then(|latest| latest.services.values().find(|one| one.app == member.app.id));
         let is_recorded = match recorded.map(|one| one.release.as_ref()) {
             Some(Some(release)) => is_running(controller, member, release)?,
             found => found.is_some(),
         };
         all.push(ComposeStatus {
             revision: if is_recorded { latest.map(|latest| latest.number) } else { None },
-            is_held: member.is_rolled_back && (!is_recorded || recorded.is_some_and(|one| one.is_held)),
+            is_held: member.rolled_back_to.is_some() && desired > 0,
             service: service.clone(),
             app: member.app.name.clone(),
             state: state.to_owned(),

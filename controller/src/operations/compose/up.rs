@@ -240,6 +240,7 @@ impl Run<'_, '_> {
         let text = match (step, &started) {
             (Step::Create(_), _) => format!("created app {}", plan.change.app),
             (Step::Adopt(_), _) => format!("adopted app {}", plan.change.app),
+            (Step::Undelete, _) => format!("undeleted app {}", plan.change.app),
             (Step::Set(item), _) => format!("applied {}", item.key()),
             (Step::Unset(item), _) => format!("removed {}", item.key()),
             (Step::Copy, _) => "copying its data".to_owned(),

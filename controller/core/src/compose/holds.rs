@@ -1,0 +1,95 @@
+//! Keeps a service that was rolled back as it is, until the file changes what it was rolled back from.
+
+use alloc::format;
+
+use types::ApiError;
+use types::app::Release;
+use types::compose::META_BUILD;
+
+use super::datastores::Databases;
+use super::schedule::{Phase, Plan, ServicePlan, Step};
+use super::target::{Inputs, Target};
+use super::variables::{Resolved, has_reference};
+
+impl Step {
+    /// Whether a held service takes it. Its release keeps the datastores, names, ports and counts that it has.
+    pub(super) fn suits_hold(&self, phase: Phase) -> bool {
+        phase != Phase::Finish
+            && !matches!(self, Step::Attach(_) | Step::Scale(_) | Step::Publish(_) | Step::Unpublish(_))
+    }
+}
+
+impl ServicePlan {
+    /// The steps of a held service, or else those of [`Self::run`].
+    pub(super) fn run_or_hold(
+        &mut self,
+        inputs: Inputs<'_>,
+        context: (&Databases<'_>, &Resolved),
+        earlier: &Plan,
+    ) -> Result<Target, ApiError> {
+        let mut held = self.clone();
+        let target = self.run(inputs, context, earlier)?;
+        if self.deploys()
+            && let Some(kept) = held.hold(inputs, &target, context, earlier)?
+        {
+            *self = held;
+            return Ok(kept);
+        }
+        self.find_abandoned(inputs, context.0, &target);
+        Ok(target)
+    }
+
+    /// Returns the target with the volumes that the service keeps, if it is held instead of getting `wanted`.
+    fn hold(
+        &mut self,
+        inputs: Inputs<'_>,
+        wanted: &Target,
+        context: (&Databases<'_>, &Resolved),
+        earlier: &Plan,
+    ) -> Result<Option<Target>, ApiError> {
+        let Some(member) = inputs.member() else { return Ok(None) };
+        let (Some(current), Some(applied)) = (&member.release, &member.applied) else { return Ok(None) };
+        if member.rolled_back_to.is_none() || !member.is_on() || inputs.project.reuses.is_some() {
+            return Ok(None);
+        }
+        let mut before = inputs.cluster.clone();
+        let own = before.members.get_mut(inputs.service).expect("the service has an app");
+        own.release = Some(as_of_now(inputs, applied, current, wanted));
+        own.applied = None;
+        self.change.is_held = true;
+        let mut target = self.run(Inputs { cluster: &before, ..inputs }, context, earlier)?;
+        if self.deploys() {
+            return Ok(None);
+        }
+        self.change.remind(format!(
+            "was rolled back, and keeps v{} until its files or settings change; `slipway rollback v{} --app {}` ends that",
+            current.version, applied.version, self.change.app
+        ));
+        if let Some((_, spec)) = member.process() {
+            target.spec = spec.clone();
+        }
+        Ok(Some(target))
+    }
+}
+
+/// The release that a service was rolled back from, with the differences that are no change of the file, such as the values of
+/// the project's variables that it has got since.
+fn as_of_now(inputs: Inputs<'_>, applied: &Release, current: &Release, wanted: &Target) -> Release {
+    let mut release = applied.clone();
+    // Another environment has built the same files.
+    if inputs.project.promotes.is_some()
+        && wanted.meta.get(META_BUILD).is_some_and(|digest| applied.meta.get(META_BUILD) == Some(digest))
+        && let (Some(old), Some(new)) = (release.artifacts.first_mut(), &wanted.artifact)
+    {
+        old.clone_from(new);
+    }
+    for (name, text) in &inputs.written.services[inputs.service].environment {
+        if has_reference(inputs.written, text)
+            && let (Some(old), Some(new)) = (release.env.get_mut(name), wanted.env.get(name))
+            && current.env.get(name).is_none_or(|value| value == new)
+        {
+            old.clone_from(new);
+        }
+    }
+    release
+}
