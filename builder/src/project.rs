@@ -1,6 +1,7 @@
 //! Deploys a commit as a Compose project. The app that gets the commit is the project's own, and runs nothing.
 
 mod files;
+mod merge;
 mod supplier;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use api::controller::{self as endpoints, Build, BuildStatus};
 use compose::client::{Deployment, Flags, Request, describe};
 use compose::{Project, Source as _};
-use types::app::Map;
+use types::app::{App, Map};
 use types::compose::{ComposeStatus, ENVIRONMENT, META_ENVIRONMENT, META_PROJECT, home_of};
 use types::stack::BUILDER;
 use types::{ApiError, Fault};
@@ -81,7 +82,7 @@ impl Pipeline<'_> {
         let variables = context.release()?.map(|release| release.env).unwrap_or_default();
         self.secrets.add("", &variables);
         let mut files = Files { archive, variables };
-        let (project, mut request, options) = self.load(&files, name)?;
+        let (project, mut request, options) = self.load(&files, app, name)?;
         if app.preview.is_none() {
             request.project.preview_environments =
                 preview_environments(&mut files, &project, options).unwrap_or_else(|error| {
@@ -92,10 +93,10 @@ impl Pipeline<'_> {
                     BTreeMap::new()
                 });
         }
+        build.merge = self.plan_merge(&mut files);
         let files = &files;
         request.notes.iter().for_each(|note| output.detail(&os::text::plain(&format!("note: {note}"))));
         request.project.revision = commit_meta(build, self.revision.branch.as_deref());
-        (request.project.copies_data, request.project.remove_orphans) = (true, true);
         // A value that the file spells out is in the repository. One that it takes from the app's variables is masked already.
         let mut literals = BTreeSet::new();
         for service in request.project.services.values() {
@@ -167,8 +168,7 @@ impl Pipeline<'_> {
         self.run_script(service, ("the seed command", line), &release, is_image)
     }
 
-    fn load(&self, files: &Files, name: &str) -> Result<(Project, Request, compose::Options), ApiError> {
-        let app = &self.context.app;
+    fn load(&self, files: &Files, app: &App, name: &str) -> Result<(Project, Request, compose::Options), ApiError> {
         let parent = app
             .preview
             .as_ref()
@@ -210,7 +210,8 @@ impl Pipeline<'_> {
             )
         })?;
         let build = self.options.iter().any(|option| *option != BuildOption::Rebuild);
-        let request = Request::new(files, &project, &Flags { build, pull: false }).map_err(in_app)?;
+        let mut request = Request::new(files, &project, &Flags { build, pull: false }).map_err(in_app)?;
+        (request.project.copies_data, request.project.remove_orphans) = (true, true);
         Ok((project, request, options))
     }
 }

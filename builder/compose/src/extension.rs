@@ -17,6 +17,9 @@ use crate::{Error, Finding, ProjectSettings, VolumeSettings, units};
 /// The keys whose mapping can be `true` or `false`.
 const SWITCHES: [&str; 3] = ["managed", "previews", "standby"];
 
+/// The keys of previews that have the names of their flags, each with its field. A file can have either.
+const FLAGS: [(&str, &str); 2] = [("idle", "idle_s"), ("lifetime", "lifetime_s")];
+
 /// Reads the `x-slipway` of an object.
 pub(crate) fn read<T: DeserializeOwned + Default>(object: &Field) -> Result<T, Error> {
     let read = object
@@ -62,6 +65,12 @@ impl Input<'_> {
         self.0.key.rsplit('.').next().unwrap_or_default()
     }
 
+    /// The field that one of its keys stands for.
+    fn field<'k>(&self, key: &'k str) -> &'k str {
+        let flag = FLAGS.iter().find(|(flag, _)| *flag == key && self.0.key == "x-slipway.previews");
+        flag.map_or(key, |(_, field)| field)
+    }
+
     fn scalar(&self, expected: &str) -> Result<&str, Failure> {
         match self.0.node.value {
             Value::Null | Value::List(_) | Value::Map(_) => Err(self.0.wrong_type(expected).into()),
@@ -88,13 +97,13 @@ impl Input<'_> {
             return Err(self.0.wrong_type("a mapping").into());
         }
         let is_set = |(_, field): &(&str, Field)| !is_struct || !matches!(field.node.value, Value::Null);
-        let entries = self.0.entries().into_iter().filter(is_set).map(|(name, field)| (name, Input(field)));
+        let entries = self.0.entries().into_iter().filter(is_set).map(|(name, field)| (self.field(name), Input(field)));
         visitor.visit_map(MapDeserializer::new(entries)).map_err(|error: Failure| error.at(&self.0))
     }
 }
 
 fn is_seconds(name: &str) -> bool {
-    name.ends_with("_s") || name == "deploy_timeout"
+    name.ends_with("_s") || name == "deploy_timeout" || FLAGS.iter().any(|(flag, _)| *flag == name)
 }
 
 impl<'a> IntoDeserializer<'_, Failure> for Input<'a> {
@@ -178,7 +187,7 @@ impl<'de> de::Deserializer<'de> for Input<'_> {
         known: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Failure> {
-        if let Some((name, field)) = self.0.entries().into_iter().find(|(name, _)| !known.contains(name)) {
+        if let Some((name, field)) = self.0.entries().into_iter().find(|(name, _)| !known.contains(&self.field(name))) {
             let finding = field.finding("unknown key").suggest(name, known.iter().copied());
             return Err(Failure(finding.with_hint("`slipway project schema` describes the keys of x-slipway.")));
         }
@@ -232,6 +241,10 @@ pub fn schema() -> serde_json::Value {
     for definition in definitions.values_mut().filter(|definition| definition.get("properties").is_some()) {
         definition["additionalProperties"] = false.into();
         definition["properties"].as_object_mut().into_iter().flatten().for_each(|(name, schema)| loosen(name, schema));
+    }
+    let previews = &mut definitions["ProjectPreviews"]["properties"];
+    for (flag, field) in FLAGS {
+        previews[flag] = previews[field].clone();
     }
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",

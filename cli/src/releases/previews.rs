@@ -69,6 +69,9 @@ struct Settings {
     /// Start with a copy of the databases and volumes of this app, or of another
     #[arg(long, value_name = "APP", num_args = 0..=1, default_missing_value = "", conflicts_with = "empty")]
     fork: Option<String>,
+    /// The same as --fork APP
+    #[arg(long, value_name = "APP", conflicts_with_all = ["empty", "fork"])]
+    source: Option<String>,
     /// Start with empty databases and volumes, which is the default
     #[arg(long)]
     empty: bool,
@@ -241,6 +244,7 @@ fn change(app: &App, settings: Settings) -> PreviewSettingsChange {
         refer,
         service,
         fork,
+        source,
         empty,
         scrub,
         seed,
@@ -253,7 +257,10 @@ fn change(app: &App, settings: Settings) -> PreviewSettingsChange {
         cron,
         alerts,
     } = settings;
-    let source = fork.map(|name| if name.is_empty() { app.name.to_string() } else { name }).or(empty.then(String::new));
+    let source = fork
+        .or(source)
+        .map(|name| if name.is_empty() { app.name.to_string() } else { name })
+        .or(empty.then(String::new));
     let inherit = inherit.map(|names| names.into_iter().filter(|name| !name.is_empty()).into_set());
     PreviewSettingsChange {
         inherit,
@@ -394,6 +401,11 @@ fn show(app: &App, all: &endpoints::Previews) {
         return term::note(&format!("previews of {} are off; `slipway previews on` turns them on", app.name));
     };
     show_settings(settings, all);
+    if let Some(other) = &all.pull_requests_in {
+        term::note(&format!(
+            "pull requests get their previews in the environment {other}, unless its file has `previews: false`"
+        ));
+    }
     if all.previews.is_empty() {
         return term::note("no previews yet; `git push slipway BRANCH` creates one");
     }

@@ -98,7 +98,7 @@ struct Settings {
     /// Post a status on each commit, which is the default; =off stops it
     #[arg(long, value_name = "on|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = units::switch)]
     statuses: Option<bool>,
-    /// Time between polls; default: 1m, or 10m for a forge, which has webhooks
+    /// Time between polls; default: 1m, or 10m for a forge that can send webhooks
     #[arg(long, value_name = "TIME", value_parser = units::seconds)]
     poll: Option<u32>,
     /// Base URL of the forge's API; default: by the repository's URL
@@ -143,11 +143,11 @@ pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
         None | Some(Verb::Github { .. }) => get()?,
         Some(Verb::Connect { url, settings }) => {
             (shows_secret, adds_webhook) = (!settings.webhook, settings.webhook);
-            set(&controller, &app, &change(Some(url), *settings)?)?
+            set(&controller, &app, &change(Some(url), *settings)?, adds_webhook)?
         }
         Some(Verb::Set(settings)) => {
             (shows_secret, adds_webhook) = (settings.rotate && !settings.webhook, settings.webhook);
-            set(&controller, &app, &change(None, *settings)?)?
+            set(&controller, &app, &change(None, *settings)?, adds_webhook)?
         }
         Some(Verb::Sync { retry }) => {
             controller.call_query(&endpoints::CONNECTION_SYNC, &id, &[("retry", "1")][..usize::from(retry)], &())?
@@ -200,6 +200,13 @@ pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
         let added = controller.call(&endpoints::CONNECTION_WEBHOOK, &id, &());
         added.map_err(|error| explain_old_controller(error, "repo --webhook").context("the connection is stored"))?;
         term::note("the webhook is added to the repository");
+        if let Some(host) = connection.webhook_url.split('/').nth(2).filter(|host| types::route::is_localhost(host)) {
+            let poll = limit::time(u64::from(connection.settings.poll_s) * 1_000);
+            term::note(&format!(
+                "warning: a forge on another machine cannot reach {host}, so commits are found by the poll, every {poll}; \
+                 `slipway domain set` gives the cluster a public name"
+            ));
+        }
     }
     Ok(())
 }
@@ -253,11 +260,11 @@ fn change(url: Option<String>, settings: Settings) -> Result<ConnectionChange> {
     })
 }
 
-fn set(controller: &Client, app: &App, change: &ConnectionChange) -> Result<Connection> {
+fn set(controller: &Client, app: &App, change: &ConnectionChange, adds_webhook: bool) -> Result<Connection> {
     let id = [app.id.as_str()];
     let had_token = controller.call(&endpoints::CONNECTION, &id, &()).is_ok_and(|old| old.has_token);
     let new = controller
-        .call(&endpoints::CONNECTION_SET, &id, change)
+        .call_query(&endpoints::CONNECTION_SET, &id, &[("webhook", "1")][..usize::from(adds_webhook)], change)
         .map_err(|error| explain_old_controller(error, "repo"))?;
     let settings = &new.settings;
     if had_token && !new.has_token && change.token.is_none() {

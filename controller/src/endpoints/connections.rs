@@ -123,7 +123,14 @@ fn set(controller: &Controller, call: &Call, change: &ConnectionChange) -> Resul
         let old = CONNECTIONS.get(&controller.store, &[app.id.as_str()])?;
         let old = old.map(|row| connections::opened(controller, row.value)).transpose()?;
         let connector = connector(controller, call, &app, old.as_ref().filter(|_| change.url.is_none()))?;
-        Ok((connections::put(controller, ConnectionRecord { connector, ..forge::configure(&app, old, change)? })?, app))
+        let mut record = ConnectionRecord { connector, ..forge::configure(&app, old, change)? };
+        if call.flag("webhook") && !record.has_api() {
+            return Err(lacks_api("add --token, and --forge with gitea, github or gitlab"));
+        }
+        if change.url.is_some() && change.poll_s.is_none() && types::route::is_localhost(&controller.domain()?) {
+            forge::poll_without_webhooks(&mut record);
+        }
+        Ok((connections::put(controller, record)?, app))
     })?;
     connections::announce(controller, &app);
     show(controller, call)
@@ -174,14 +181,16 @@ fn sync(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
     show(controller, call)
 }
 
+fn lacks_api(hint: &str) -> ApiError {
+    Fault::Validation.error("a webhook is added through the forge's API, which needs its kind and a token").hint(hint)
+}
+
 fn add_webhook(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {
     let ((app, record), connection) = (find(controller, call)?, show(controller, call)?);
     if record.settings.github_app {
         return Ok(connection);
     } else if !record.has_api() {
-        let error =
-            Fault::Validation.error("a webhook is added through the forge's API, which needs its kind and a token");
-        return Err(error.hint("store them: slipway repo set --forge gitea --token --webhook"));
+        return Err(lacks_api("store them: slipway repo set --forge gitea --token --webhook"));
     }
     audit::note(controller, call, Some(&app.id), "addition of the repository's webhook".to_owned());
     let client = rpc::Client::service(&controller.run_dir, receiver::SERVICE);

@@ -112,6 +112,7 @@ fn list(controller: &Controller, call: &Call) -> Result<Previews, ApiError> {
             .unwrap_or_default(),
         visitors: admitted(controller, &parent, &settings)?,
         previews: previews::of_app(store, &parent.id)?.into_iter().map(summarize).collect::<Result<_, ApiError>>()?,
+        pull_requests_in: previews::other_environment(store, &parent)?,
         settings: parent.previews.map(|settings| *settings),
         source_name: source.map(|app| app.name),
         password: None,

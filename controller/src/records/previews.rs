@@ -1,11 +1,14 @@
 //! Lookups of previews, and changes of their state.
 
+use std::collections::BTreeMap;
+
 use api::cell::LINKS;
 use api::indexes::PREVIEWS;
-use api::objects::APPS;
+use api::objects::{APPS, CONNECTIONS};
 use store_client::StoreClient;
 use types::access::{Grant, Guarded as _, Role};
 use types::app::App;
+use types::compose::{META_ENVIRONMENT, base_name, home_of};
 use types::datastore::View;
 use types::preview::Preview;
 use types::{ApiError, AppId};
@@ -109,4 +112,31 @@ pub(crate) fn check_jobs(store: &StoreClient, app: &App, count: usize, kind: &st
 /// Whether a grant may deploy the app that a preview is a copy of, and so may see that app's data. It holds for any other app.
 pub(crate) fn may_deploy_parent(grant: &Grant, app: &App) -> bool {
     app.preview.as_ref().is_none_or(|preview| grant.role_for_id(&preview.parent) >= Some(Role::AppDeploy))
+}
+
+/// The environment that gets the pull requests of a project's repository, if that is not this app's. Of those that follow the repository
+/// and have previews on, it is production, or else the first by name.
+pub(crate) fn other_environment(store: &StoreClient, home: &App) -> Result<Option<String>, ApiError> {
+    let Some((own, base)) = project_names(home).filter(|(own, base)| own != base) else { return Ok(None) };
+    let Some(url) = CONNECTIONS.get(store, &[home.id.as_str()])?.map(|row| row.value.settings.url) else {
+        return Ok(None);
+    };
+    let is_same = |other: &str| other.trim_end_matches(".git") == url.trim_end_matches(".git");
+    let mut others = BTreeMap::new();
+    for id in CONNECTIONS.select(store, |row| is_same(&row.value.settings.url).then_some(row.value.app))? {
+        let Some(app) = APPS.get(store, &[id.as_str()])?.map(|row| row.value) else { continue };
+        // Production's name is the start of all others.
+        if let Some((project, _)) = project_names(&app).filter(|(project, other)| *other == base && *project < own) {
+            let environment = app.meta.get(META_ENVIRONMENT).map_or("production", String::as_str);
+            others.insert(project.to_owned(), environment.to_owned());
+        }
+    }
+    Ok(others.into_values().next())
+}
+
+/// The name of an app's project with and without its environment, if it is that project's own app and has previews on.
+fn project_names(app: &App) -> Option<(&str, &str)> {
+    app.previews.as_ref()?;
+    let project = home_of(app)?;
+    Some((project, base_name(project, app.meta.get(META_ENVIRONMENT).map(String::as_str))))
 }

@@ -5,6 +5,7 @@ pub(crate) mod dialect;
 pub(crate) mod gitlab;
 pub(crate) mod hold;
 pub mod messages;
+mod pace;
 pub(crate) mod remote;
 pub(crate) mod settings;
 pub(crate) mod tracker;

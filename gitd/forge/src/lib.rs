@@ -28,7 +28,7 @@ mod secrets;
 pub use crate::core::hold::held_since;
 pub use crate::core::messages;
 pub use crate::core::remote::Remote;
-pub use crate::core::settings::{approve, check, separate_login};
+pub use crate::core::settings::{approve, check, poll_without_webhooks, separate_login};
 pub use crate::core::tracker::{Action, Deployed, Ending, Facts, Tracker};
 pub use crate::core::webhook::{BODY_BYTES_MAX, Verifier};
 pub use secrets::configure;

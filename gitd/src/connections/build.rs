@@ -25,7 +25,7 @@ use crate::session::Session;
 use crate::source::{Commit, Started};
 
 /// The length of the reason for a failure, in the connection's state.
-const REASON_CHARS_MAX: usize = 500;
+pub(super) const REASON_CHARS_MAX: usize = 500;
 
 /// The part of it for a build's error, which leaves space for the command that shows the log.
 const CAUSE_CHARS_MAX: usize = 380;
@@ -56,7 +56,7 @@ impl Build {
         let ending = self.attempt(jobs).unwrap_or_else(|error| ending(&error, &error.message));
         let app = self.app(jobs.receiver).ok().flatten();
         log::info!(app:% = self.parent.name, commit = self.tip.commit, ending:? = ending; "build of a connected repository ended");
-        (self.target, ending, app.map(|app| addresses(jobs.receiver, app)))
+        (self.target, ending, app.map(|app| describe(jobs.receiver, app, &self.tip.commit)))
     }
 
     /// The app that the commit is for, if it exists.
@@ -201,15 +201,21 @@ fn ending(error: &ApiError, reason: &str) -> Ending {
     }
 }
 
-/// The URL of an app, or those of a project's services.
-fn addresses(receiver: &Receiver, app: App) -> Deployed {
-    let services =
-        home_of(&app).and_then(|project| receiver.builder.controller.call(&endpoints::COMPOSE, &[project], &()).ok());
+/// The URL of an app, or the URLs and the state of a project's services.
+fn describe(receiver: &Receiver, app: App, commit: &str) -> Deployed {
+    let controller = &receiver.builder.controller;
+    let (mut services, mut merge) = (Vec::new(), None);
+    if let Some(project) = home_of(&app) {
+        services = controller.call(&endpoints::COMPOSE, &[project], &()).unwrap_or_default();
+        let builds = controller.call(&endpoints::BUILDS, &[app.id.as_str()], &()).unwrap_or_default();
+        merge = builds.into_iter().find(|build| build.commit == commit).and_then(|build| build.merge);
+    }
+    let runs = types::project::summary(&services);
     let url_of = |status: ComposeStatus| {
         let address = status.addresses.into_iter().find(|address| address.url.starts_with("http"))?;
         Some((status.service, address.url))
     };
-    let urls = services.into_iter().flatten().filter_map(url_of).into_map();
+    let urls = services.into_iter().filter_map(url_of).into_map();
     let url = urls.get("web").or(urls.values().next()).cloned().or_else(|| receiver.builder.url_of(&app.id));
-    Deployed { app: app.name, url, urls }
+    Deployed { app: app.name, url, urls, runs, merge }
 }

@@ -14,7 +14,7 @@ use stdx::Instant;
 use stdx::IntoTree as _;
 use types::{ApiError, AppId};
 
-use super::build::{Build, context_for};
+use super::build::{Build, REASON_CHARS_MAX, context_for};
 use super::job::Jobs;
 use crate::core::takeover::BuildAccess;
 use crate::gate::lock;
@@ -120,6 +120,9 @@ impl<'a> Worker<'a> {
         if wants_retry {
             self.tracker.retry();
         }
+        if is_from_user {
+            self.tracker.hurry();
+        }
         let Some(mut record) = read(receiver, id)?.filter(|record| record.id == self.stored.connection) else {
             return Ok(None);
         };
@@ -148,12 +151,12 @@ impl<'a> Worker<'a> {
         let actions = planned.plan(clock::now(), &facts(&record, &previews));
         self.store(&planned.state())?;
         self.tracker = planned;
-        let has_ended = actions.iter().any(|action| matches!(action, Action::End(_)));
-        let performed = Vec::from_iter(
-            actions.into_iter().map(|action| self.perform(scope, action, (&context, &record, &previews))),
-        );
+        let mut has_ended = false;
+        for action in actions {
+            has_ended |= matches!(action, Action::End(_));
+            self.perform(scope, action, (&context, &record, &previews));
+        }
         self.mailbox.post(|mail| mail.answered = asked);
-        performed.into_iter().collect::<Result<(), _>>()?;
         let next_report = self.report(&context, &record)?;
         let times = next_report.into_iter().chain(has_ended.then_some(Instant::START));
         Ok(Some(times.fold(self.tracker.next_poll(&record), Instant::min)))
@@ -177,12 +180,15 @@ impl<'a> Worker<'a> {
         scope: &'scope Scope<'scope, 'a>,
         action: Action,
         (context, record, previews): (&Context<'_>, &ConnectionRecord, &Previews),
-    ) -> Result<(), ApiError> {
+    ) {
         match action {
             Action::Cancel(target) => self.builds.get(&target).into_iter().for_each(Cancel::request),
             Action::End(target) => {
                 for one in previews.previews.iter().filter(|one| one.preview.pull_request == Some(target)) {
-                    previews::delete(&context.user_controller, self.app.as_str(), one.id.as_str())?;
+                    if let Err(error) = previews::delete(&context.user_controller, self.app.as_str(), one.id.as_str()) {
+                        let reason = format!("the preview of #{target} has not ended: {}", error.message);
+                        self.tracker.not_ended(clock::now(), os::text::printable(&reason, REASON_CHARS_MAX));
+                    }
                 }
             }
             Action::Build { target, tip, is_forced, baseline } => {
@@ -200,7 +206,6 @@ impl<'a> Worker<'a> {
                 }
             }
         }
-        Ok(())
     }
 
     /// Posts pending reports, and returns the time for the next ones.
@@ -221,7 +226,8 @@ impl<'a> Worker<'a> {
 
 fn facts<'a>(record: &'a ConnectionRecord, previews: &Previews) -> Facts<'a> {
     let numbers = || previews.previews.iter().map(|one| one.preview.pull_request);
-    let settings = previews.settings.as_ref().filter(|_| record.has_api());
+    let has_pull_requests = record.has_api() && previews.pull_requests_in.is_none();
+    let settings = if has_pull_requests { previews.settings.as_ref() } else { None };
     Facts {
         record,
         limits: settings.map(|settings| (settings.max as usize, settings.lifetime_s)),

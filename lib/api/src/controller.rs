@@ -821,7 +821,8 @@ endpoints! {
     /// The query `values=no` hides the webhook secret.
     CONNECTION: get "/apps/:app/connection" ["values"], Needs::App(Role::AppRead), () => Connection, READS;
     /// Connect the app to a git repository, or change the connection.
-    CONNECTION_SET: put "/apps/:app/connection", Needs::App(Role::AppAdmin), ConnectionChange => Connection,
+    /// The query `webhook=1` refuses a connection through which no webhook could be added.
+    CONNECTION_SET: put "/apps/:app/connection" ["webhook"], Needs::App(Role::AppAdmin), ConnectionChange => Connection,
         changes("set the repository connection of {app}");
     /// Disconnect the app. The previews of pull requests end.
     CONNECTION_DELETE: delete "/apps/:app/connection", Needs::App(Role::AppAdmin), () => Deleted,

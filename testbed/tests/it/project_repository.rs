@@ -187,6 +187,12 @@ fn preview(shop: &Shop<'_>) -> (u64, String) {
         comments.to_string().contains(&head.urls["api"]).then_some(comments)
     });
     assert!(comments.as_array().unwrap().len() == 1 && comments.to_string().contains(&head.urls["web"]), "{comments}");
+    let text = comments[0]["body"].as_str().unwrap();
+    assert!(text.ends_with("this commit would do this:\n\n- deploy `web`"), "{text}");
+    has(
+        &forge.api("GET", &format!("{REPOSITORY}/commits/main/status"), &Value::Null).to_string(),
+        &["Deployed: revision 3 runs"],
+    );
     (number, name)
 }
 

@@ -3,6 +3,8 @@
 use api::controller::{BotPolicy, ForgeKind, HeadStatus};
 use rpc::endpoint::percent_encode;
 use serde_json::{Value, json};
+use types::compose::ComposeAction;
+use types::project::MergePlan;
 
 use super::messages::{BRANCH, Report, Target, is_branch, is_commit};
 
@@ -14,6 +16,12 @@ const BOT_BRANCHES: [&str; 5] = ["dependabot/", "renovate/", "depfu/", "snyk-fix
 
 /// Words in the names of bots' accounts, as in `renovate[bot]` and GitLab's `project_7_bot_1a2b`.
 const BOT_WORDS: [&str; 3] = ["bot", "dependabot", "renovate"];
+
+/// The longest description of a status that GitHub accepts.
+const DESCRIPTION_CHARS_MAX: usize = 140;
+
+/// The part of a rate limit that is kept for branches, as one in this many requests.
+const RESERVE_SHARE: u64 = 5;
 
 /// The pause after a rate limit that names none.
 const DEFAULT_PAUSE_S: u64 = 60;
@@ -140,6 +148,13 @@ impl Dialect {
             }
             HeadStatus::Queued | HeadStatus::Waiting | HeadStatus::Ended | HeadStatus::Closed => return None,
         };
+        let mut description = description.to_owned();
+        if let Some(runs) = &report.runs
+            && report.target == BRANCH
+            && matches!(report.status, HeadStatus::Deployed | HeadStatus::Failed)
+        {
+            description = format!("{description}: {runs}").chars().take(DESCRIPTION_CHARS_MAX).collect();
+        }
         let name = status_name(app, report.target);
         let mut body = match self.is_gitlab() {
             true => json!({ "state": gitlab, "name": name, "description": description }),
@@ -163,8 +178,7 @@ impl Dialect {
             HeadStatus::Ended => "has ended. The next commit gets a new one".to_owned(),
             HeadStatus::Closed => "has ended".to_owned(),
         };
-        // The name of a service comes from the pull request.
-        let item = |(service, url): (&String, &String)| format!("- `{}`: <{url}>", service.replace(['`', '\n'], ""));
+        let item = |(service, url): (&String, &String)| format!("- {}: <{url}>", quoted(service));
         let list = Some(Vec::from_iter(report.urls.iter().map(item)).join("\n")).filter(|list| !list.is_empty());
         let url = list
             .or(report.url.as_ref().map(|url| format!("<{url}>")))
@@ -176,8 +190,40 @@ impl Dialect {
             (false, None) => ("POST", format!("/issues/{}/comments", report.target)),
             (false, Some(id)) => ("PATCH", format!("/issues/comments/{id}")),
         };
-        Change { method, path, body: json!({ "body": format!("The preview of **{app}** {news}.{url}") }) }
+        let merge = match &report.merge {
+            Some(plan) if report.status == HeadStatus::Deployed => describe_merge(app, plan),
+            _ => String::new(),
+        };
+        Change { method, path, body: json!({ "body": format!("The preview of **{app}** {news}.{url}{merge}") }) }
     }
+}
+
+/// The name of a service comes from the pull request.
+fn quoted(service: &str) -> String {
+    format!("`{}`", service.replace(['`', '\n'], ""))
+}
+
+fn describe_merge(app: &str, plan: &MergePlan) -> String {
+    let mut lines = Vec::new();
+    for (service, action) in &plan.changes {
+        let verb = match action {
+            ComposeAction::Create => "create",
+            ComposeAction::Deploy => "deploy",
+            ComposeAction::Update => "change the settings of",
+            ComposeAction::Stop => "stop",
+            ComposeAction::Remove => "remove",
+            ComposeAction::Unchanged | ComposeAction::Orphan => continue,
+        };
+        let data = if plan.abandoning.contains(service) { ", **which would leave its data**" } else { "" };
+        let visitors = if plan.exposed.contains(service) { ", **which becomes less private**" } else { "" };
+        lines.push(format!("\n- {verb} {}{data}{visitors}", quoted(service)));
+    }
+    let effect = match (plan.is_refused, lines.is_empty()) {
+        (true, _) => "be **refused**. `slipway project up --remove-orphans --dry-run` says why.",
+        (false, true) => "change no service.",
+        (false, false) => "do this:",
+    };
+    format!("\n\nIn **{app}** itself, this commit would {effect}\n{}", lines.concat())
 }
 
 /// The name of our status on a target's commits.
@@ -218,6 +264,16 @@ pub(crate) fn rate_limit<'a>(
     let is_limit =
         status == 429 || (status == 403 && (stated.is_some() || message.to_ascii_lowercase().contains("rate limit")));
     is_limit.then(|| stated.unwrap_or(DEFAULT_PAUSE_S).max(1))
+}
+
+/// The seconds until GitHub renews its rate limit, if a response says that only the reserve is left. All repositories of a token or an
+/// installation share that limit.
+pub(crate) fn reserve<'a>(header: impl Fn(&str) -> Option<&'a str>, now_s: u64) -> Option<u64> {
+    let number = |name: &str| header(&format!("x-ratelimit-{name}"))?.trim().parse::<u64>().ok();
+    if number("remaining")? >= number("limit")? / RESERVE_SHARE {
+        return None;
+    }
+    Some(number("reset")?.saturating_sub(now_s))
 }
 
 #[cfg(test)]

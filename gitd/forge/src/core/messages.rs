@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::controller::{ConnectionRecord, HeadStatus};
 use serde::{Deserialize, Serialize};
+use types::project::MergePlan;
 use types::{AppName, Fault};
 
 /// A followed line of commits: the number of a pull request, or [`BRANCH`].
@@ -86,6 +87,9 @@ pub struct Snapshot {
     pub failure: Option<Failure>,
     /// Whether git and the API disagree, as they may right after a push.
     pub is_unsettled: bool,
+    /// The seconds until the forge renews its rate limit, if only the branch's reserve is left of that.
+    #[serde(default)]
+    pub reserve_s: Option<u64>,
     /// The SSH host keys after the poll.
     pub known_hosts: String,
 }
@@ -222,7 +226,7 @@ pub enum Fetched {
 }
 
 /// A status to post on a commit, and on its pull request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// The target.
     pub target: Target,
@@ -238,6 +242,12 @@ pub struct Report {
     /// For a project, the URL of each service.
     #[serde(default)]
     pub urls: BTreeMap<String, String>,
+    /// For a project, a line on what its services run.
+    #[serde(default)]
+    pub runs: Option<String>,
+    /// For a pull request of a project, the effect of its commit on that project.
+    #[serde(default)]
+    pub merge: Option<MergePlan>,
     /// Whether the pull request's comment is written.
     pub has_comment: bool,
     /// The id of that comment, if it exists.

@@ -87,6 +87,13 @@ pub(crate) fn apply(old: &ConnectionRecord, change: &ConnectionChange) -> Result
     check(&new).and(Ok(new))
 }
 
+/// Shortens the default interval of polls, for a cluster whose address no forge on another machine can reach.
+pub fn poll_without_webhooks(record: &mut ConnectionRecord) {
+    if record.settings.poll_s == FORGE_POLL_S {
+        record.settings.poll_s = GIT_POLL_S;
+    }
+}
+
 /// Takes the user name out of the URL of a record that an earlier release has stored.
 pub fn separate_login(record: &mut ConnectionRecord) {
     if let Ok(Remote { url, user: Some(user), .. }) = Remote::parse(&record.settings.url) {

@@ -6,12 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::controller::{Baseline, ConnectionRecord, ConnectionState, FailedCommit, Head, HeadStatus};
+use api::controller::{Baseline, ConnectionRecord, ConnectionState, FailedCommit, ForgeKind, Head, HeadStatus};
 use stdx::Instant;
 use stdx::IntoTree as _;
 use types::AppName;
+use types::project::MergePlan;
 
 use super::messages::{BRANCH, Checks, Failure, Poll, Report, Reported, Snapshot, Target, Tip};
+use super::pace::{Pace, RUNNING_INTERVAL};
 
 /// Concurrent builds of pull requests. The branch does not wait for them.
 const BUILDS_MAX: usize = 2;
@@ -25,8 +27,7 @@ const CLOSED_MAX: usize = 50;
 /// Reports of one job.
 const REPORTS_MAX: usize = 10;
 
-/// The poll interval while checks are awaited, and the time after a new commit for which it applies.
-const CHECKS_INTERVAL: Duration = Duration::from_secs(30);
+/// The time after a new commit for which awaited checks cause polls.
 const CHECKS_PATIENCE: Duration = Duration::from_hours(2);
 
 /// The longest pause that a forge can demand.
@@ -93,6 +94,10 @@ pub struct Deployed {
     pub url: Option<String>,
     /// For a project, the URL of each service.
     pub urls: BTreeMap<String, String>,
+    /// For a project, a line on what its services run.
+    pub runs: Option<String>,
+    /// For the preview of a project, the effect of the commit on that project.
+    pub merge: Option<MergePlan>,
 }
 
 #[derive(Clone, Debug)]
@@ -124,6 +129,10 @@ pub struct Tracker {
     /// Failed report jobs in a row, and the time for the next.
     bad_reports: u32,
     report_at: Instant,
+    /// Failed attempts in a row to end previews, and the time for the next.
+    bad_ends: u32,
+    end_at: Instant,
+    pace: Pace,
 }
 
 fn backoff(failures: u32) -> Duration {
@@ -174,13 +183,26 @@ impl Tracker {
             head.status != HeadStatus::Closed && (!is_undecided(head) || !is_approved(facts.record, target, head))
         };
         let settled = self.heads.iter().filter(|(target, head)| is_settled(**target, head));
-        Poll {
-            pull_request_age_s: facts.limits.filter(|_| has_api).map(|(_, lifetime_s)| lifetime_s),
+        let mut poll = Poll {
+            pull_request_age_s: None,
             known: open.map(|(target, _)| *target).chain(facts.previews.iter().copied()).into_set(),
             reads_checks: has_api && facts.record.settings.wait_for_checks,
-            probes_api: has_api && facts.record.has_api(),
+            probes_api: false,
             settled: settled.map(|(target, head)| (*target, head.commit.clone())).into_map(),
+        };
+        if has_api && !self.pace.is_reserved(now) {
+            poll.pull_request_age_s = facts.limits.map(|(_, lifetime_s)| lifetime_s);
+            poll.probes_api = facts.record.has_api();
         }
+        if is_limited(facts.record) {
+            poll.settled.extend(self.pace.postponed(now));
+        }
+        poll
+    }
+
+    /// Has the next poll read all checks, because a user has asked for it.
+    pub fn hurry(&mut self) {
+        self.pace.hurry();
     }
 
     /// Takes the result of a poll.
@@ -193,6 +215,11 @@ impl Tracker {
         self.pause(now, snapshot.failure.as_ref());
         self.bad_polls = if snapshot.failure.is_some() || snapshot.is_unsettled { self.bad_polls + 1 } else { 0 };
         self.polled_at = Some(now);
+        self.pace.observe(now, &snapshot);
+        if self.pace.is_reserved(now) && self.rest.error.is_none() {
+            self.rest.error =
+                Some("pull requests wait for the forge's rate limit, whose rest is kept for branches".to_owned());
+        }
         if self.rest.known_hosts.is_empty() {
             self.rest.known_hosts = std::mem::take(&mut snapshot.known_hosts);
         }
@@ -277,8 +304,9 @@ impl Tracker {
     pub fn finish(&mut self, now: Instant, target: Target, ending: &Ending, app: Option<Deployed>) {
         let Some(running) = self.running.remove(&target) else { return };
         let Some(head) = self.heads.get_mut(&target) else { return };
-        if let Some(Deployed { app, url, urls }) = app {
+        if let Some(Deployed { app, url, urls, runs, merge }) = app {
             (head.app, head.url, head.urls) = (Some(app), url, urls);
+            (head.runs, head.merge) = (runs, merge);
         }
         let is_current = head.status == HeadStatus::Building;
         let mut built = Head { commit: running.tip.commit, ..head.clone() };
@@ -333,7 +361,7 @@ impl Tracker {
 
     /// The next actions.
     pub fn plan(&mut self, now: Instant, facts: &Facts<'_>) -> Vec<Action> {
-        let mut actions = self.close(facts);
+        let mut actions = self.close(now, facts);
         if let Some(running) = self.running.get_mut(&BRANCH).filter(|_| facts.record.paused_by.is_some())
             && !std::mem::replace(&mut running.is_cancelled, true)
         {
@@ -378,7 +406,7 @@ impl Tracker {
     }
 
     /// Ends the previews of closed pull requests, and notes those that ended by other means.
-    fn close(&mut self, facts: &Facts<'_>) -> Vec<Action> {
+    fn close(&mut self, now: Instant, facts: &Facts<'_>) -> Vec<Action> {
         let mut actions = Vec::new();
         for (target, head) in self.heads.iter_mut().filter(|(target, _)| **target != BRANCH) {
             if facts.limits.is_none() {
@@ -400,14 +428,28 @@ impl Tracker {
             None => facts.limits.is_none() || self.snapshot.closed.contains(target),
         };
         let due = facts.previews.iter().filter(|target| is_closed(target) && !self.running.contains_key(target));
-        actions.extend(due.copied().map(Action::End));
+        let due = Vec::from_iter(due.copied().map(Action::End));
+        let is_clear = due.is_empty();
+        if now >= self.end_at {
+            actions.extend(due);
+        }
         let over = self.heads.keys().rev().filter(|target| is_closed(target)).skip(CLOSED_MAX);
         let over = over
             .copied()
             .filter(|target| !self.running.contains_key(target) && !facts.previews.contains(target))
             .into_set();
         self.heads.retain(|target, _| !over.contains(target));
+        if is_clear {
+            (self.bad_ends, self.end_at, self.rest.end_error) = (0, Instant::START, None);
+        }
         actions
+    }
+
+    /// Takes the reason why a preview has not ended. It is tried again after a pause, and all other work goes on.
+    pub fn not_ended(&mut self, now: Instant, reason: String) {
+        self.bad_ends += 1;
+        self.end_at = now.after(backoff(self.bad_ends.min(8)));
+        self.rest.end_error = Some(reason);
     }
 
     fn pending_reports(&self) -> impl Iterator<Item = Report> {
@@ -451,13 +493,17 @@ impl Tracker {
     #[must_use]
     pub fn next_poll(&self, record: &ConnectionRecord) -> Instant {
         let Some(last) = self.polled_at else { return Instant::START };
-        let awaits_checks = self.heads.values().any(|head| head.status == HeadStatus::Waiting);
-        let sooner = [
-            (self.bad_polls > 0).then(|| last.after(backoff(self.bad_polls))),
-            (awaits_checks && last.since(self.changed_at) < CHECKS_PATIENCE).then(|| last.after(CHECKS_INTERVAL)),
-            Some(self.api_at),
-        ];
-        let times = sooner.into_iter().flatten().chain(self.retries.values().copied()).filter(|time| *time > last);
+        let mut sooner = vec![self.api_at, self.end_at];
+        if self.bad_polls > 0 {
+            sooner.push(last.after(backoff(self.bad_polls)));
+        }
+        if last.since(self.changed_at) < CHECKS_PATIENCE {
+            for (target, _) in self.heads.iter().filter(|(_, head)| head.status == HeadStatus::Waiting) {
+                let paced = if is_limited(record) { self.pace.next_at(*target) } else { last };
+                sooner.push(paced.max(last.after(RUNNING_INTERVAL)));
+            }
+        }
+        let times = sooner.into_iter().chain(self.retries.values().copied()).filter(|time| *time > last);
         times.fold(last.after(Duration::from_secs(record.settings.poll_s.into())), Instant::min)
     }
 
@@ -466,6 +512,11 @@ impl Tracker {
     pub fn next_report(&self) -> Option<Instant> {
         self.pending_reports().next().map(|_| self.report_at.max(self.api_at))
     }
+}
+
+/// Whether the forge allows few requests.
+fn is_limited(record: &ConnectionRecord) -> bool {
+    record.settings.forge == ForgeKind::Github
 }
 
 fn is_at(head: &Head, tip: &Tip) -> bool {
@@ -505,10 +556,10 @@ fn unpassed(checks: Option<&Checks>) -> Option<String> {
 }
 
 fn report(target: Target, head: &Head) -> Report {
-    let Head { branch, commit, status, url, urls, comment, .. } = head.clone();
+    let Head { branch, commit, status, url, urls, runs, merge, comment, .. } = head.clone();
     let has_comment =
         target != BRANCH && (comment.is_some() || matches!(status, HeadStatus::Deployed | HeadStatus::Failed));
-    Report { target, branch, commit, status, url, urls, has_comment, comment }
+    Report { target, branch, commit, status, url, urls, runs, merge, has_comment, comment }
 }
 
 #[cfg(test)]

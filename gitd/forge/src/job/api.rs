@@ -1,12 +1,13 @@
 //! A client of a forge's API, for one repository.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use api::controller::{ConnectionRecord, ForgeKind};
 use outbound::{Client, Options, Trust};
 use serde_json::Value;
 
-use crate::core::dialect::{Change, Dialect, rate_limit};
+use crate::core::dialect::{Change, Dialect, rate_limit, reserve};
 use crate::core::messages::Failure;
 use crate::core::remote::Remote;
 
@@ -27,6 +28,8 @@ pub(super) struct Api {
     /// The repository's URL in the API.
     base: String,
     token: String,
+    /// The seconds until the rate limit is renewed, if the last response has left only its reserve.
+    pub(super) reserve_s: Cell<Option<u64>>,
 }
 
 impl Api {
@@ -45,6 +48,7 @@ impl Api {
             client,
             base: settings.api_url.clone() + &dialect.repository(&project),
             token: token.0.clone(),
+            reserve_s: Cell::new(None),
         })
     }
 
@@ -118,7 +122,8 @@ impl Api {
         let mut response = response.map_err(|error| format!("the forge's API: {}", os::text::chain(&error)))?;
         let bytes = response.body(BODY_BYTES_MAX).map_err(|error| format!("the forge's API: {error}"))?;
         let value = serde_json::from_slice::<Value>(&bytes);
-        let status = response.status;
+        let (status, now_s) = (response.status, os::clock::wall().unix_millis() / 1_000);
+        self.reserve_s.set(reserve(|name| response.header(name), now_s));
         if status == 204 {
             return Ok((Value::Null, false));
         } else if (200..300).contains(&status) {
@@ -130,8 +135,7 @@ impl Api {
         let said = [&value["message"], &value["error"]].into_iter().find(|said| !said.is_null());
         let said = said.map(|said| said.as_str().map_or_else(|| said.to_string(), str::to_owned)).unwrap_or_default();
         let said = os::text::printable(&said.replace(&self.token, "***"), 200);
-        let retry_after_s =
-            rate_limit(status, |name| response.header(name), &said, os::clock::wall().unix_millis() / 1_000);
+        let retry_after_s = rate_limit(status, |name| response.header(name), &said, now_s);
         let advice = match (retry_after_s, status) {
             (Some(seconds), _) => format!("its rate limit ends in {seconds} s"),
             (_, 300..=399) => "the repository was renamed or has moved, or the API's URL is wrong".to_owned(),

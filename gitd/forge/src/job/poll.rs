@@ -38,6 +38,7 @@ pub(super) fn run(connection: &ConnectionRecord, poll: &Poll) -> Snapshot {
     } else {
         Ok(())
     };
+    snapshot.reserve_s = api().ok().and_then(|api| api.reserve_s.get());
     let failures = [read, listed, checked].into_iter().filter_map(Result::err);
     snapshot.failure =
         failures.reduce(|first, other| Failure { retry_after_s: first.retry_after_s.or(other.retry_after_s), ..first });
@@ -120,6 +121,9 @@ fn read_checks(api: &Api, poll: &Poll, snapshot: &mut Snapshot) -> Result<(), Fa
     Rng::new(os::entropy::seed()).shuffle(&mut due);
     due.sort_by_key(|(target, _)| **target != BRANCH);
     for (target, tip) in due.into_iter().take(LOOKUPS_MAX) {
+        if *target != BRANCH && api.reserve_s.get().is_some() {
+            break;
+        }
         tip.checks = Some(checks::read(api, *target, tip)?);
     }
     Ok(())

@@ -32,16 +32,7 @@ fn checks(mock: &Mock, target: Target) -> Checks {
 fn post(mock: &Mock, target: Target, commit: &str, status: HeadStatus) {
     let branch = if target == BRANCH { "main" } else { "fix" }.to_owned();
     let has_comment = target != BRANCH;
-    let report = Report {
-        target,
-        branch,
-        commit: commit.to_owned(),
-        status,
-        url: None,
-        urls: [].into(),
-        has_comment,
-        comment: None,
-    };
+    let report = Report { target, branch, commit: commit.to_owned(), status, has_comment, ..Report::default() };
     let reported: Reported = mock.run(Work::Report(vec![report])).0;
     assert_eq!((reported.failure, reported.done.len()), (None, 1));
 }

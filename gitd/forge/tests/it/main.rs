@@ -23,7 +23,6 @@ fn poll(known: &[u64]) -> Work {
 fn report(commit: &str, comment: Option<u64>) -> Work {
     let url = Some("https://preview.test".to_owned());
     Work::Report(vec![Report {
-        urls: [].into(),
         target: 2,
         branch: "fix".to_owned(),
         commit: commit.to_owned(),
@@ -31,6 +30,7 @@ fn report(commit: &str, comment: Option<u64>) -> Work {
         url,
         has_comment: true,
         comment,
+        ..Report::default()
     }])
 }
 

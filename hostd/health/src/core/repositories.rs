@@ -56,6 +56,12 @@ fn of_repository(objects: &Objects, Repository { app: id, state, running, hold }
         report
             .add(found("branch", Fault::RepositoryDeployFailed, Warning, evidence).next(next).effect_if(is_explained));
     }
+    if let Some(error) = &state.end_error {
+        let next = format!("correct the cause; `slipway previews end NUMBER --app {app}` tries again");
+        report.add(
+            found("preview", Fault::PreviewStuck, Warning, format!("{app}: {error}")).next(next).hold(OUTAGE_HOLD_MS),
+        );
+    }
     if let Some(hold) = hold {
         let next = format!("`slipway repo resume --app {app}` deploys the latest commit of the branch");
         report.add(found("hold", Fault::RepositoryHeld, Info, format!("{app}: {}", hold.message)).next(next));

@@ -27,6 +27,9 @@ pub struct Build {
     /// The failure of the command that runs once after the first deployment: `postdeploy`, or a preview's seed command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub setup_error: Option<String>,
+    /// For the preview of a project, the effect of its commit on that project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merge: Option<types::project::MergePlan>,
     /// The version number of the resulting release.
     pub version: Option<u64>,
     /// The build's consecutive phases, with their durations.

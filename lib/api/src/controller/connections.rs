@@ -261,6 +261,9 @@ pub struct ConnectionState {
     /// The error code of `report_error`.
     #[schemars(with = "Option<String>")]
     pub report_error_code: Option<Fault>,
+    /// The reason why the preview of a closed pull request has not ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end_error: Option<String>,
     /// The branch's last failed commit, until a later one is deployed or skipped.
     pub failed: Option<FailedCommit>,
     /// The branch's last commit that needs no deployment. A hold is measured from it.
@@ -324,6 +327,12 @@ pub struct Head {
     /// For a project, the URL of each service.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub urls: BTreeMap<String, String>,
+    /// For a project, a line on what its services run after the commit's build.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub runs: Option<String>,
+    /// For a pull request of a project, the effect of its commit on that project.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub merge: Option<types::project::MergePlan>,
     /// The number of its builds that were interrupted.
     pub interruptions: u32,
     /// The status that the forge was last given for this commit.

@@ -28,6 +28,9 @@ pub struct Previews {
     /// The visitors that a new preview admits, by these settings and by its parent's. For a project it has each service.
     #[serde(default)]
     pub visitors: std::collections::BTreeMap<String, types::audience::Audience>,
+    /// Another environment of the project that follows the same repository, and has the previews of its pull requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pull_requests_in: Option<String>,
     /// A new password. It is returned only by the request that generates it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<Confidential>,

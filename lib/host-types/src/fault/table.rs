@@ -980,6 +980,10 @@ faults! {
         RepositoryUnavailable = "repository_unavailable", Unavailable,
             "The server is down or limits the rate, or the app's jobs cannot reach or verify it.",
             ["fix the cause in the message; polls are retried, and `slipway repo sync` polls now"];
+        /// The preview of a closed pull request has not ended.
+        PreviewStuck = "preview_stuck", Conflict,
+            "Its deletion fails, so it keeps its jobs and its data. Other previews and deployments go on.",
+            ["fix the cause in the message; the deletion is retried, and `slipway previews end NUMBER` tries now"];
         /// Automatic deployments are paused or held.
         RepositoryHeld = "repository_held", Conflict,
             "A user has paused them, or the branch's code was replaced by a rollback or a manual deployment.",

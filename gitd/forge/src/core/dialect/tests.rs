@@ -84,3 +84,31 @@ fn fuzz_response_gives_only_valid_refs() {
         }
     });
 }
+
+#[test]
+fn last_fifth_of_the_rate_limit_is_the_reserve() {
+    let left = |remaining: &'static str| {
+        let headers =
+            [("x-ratelimit-limit", "5000"), ("x-ratelimit-remaining", remaining), ("x-ratelimit-reset", "1090")];
+        reserve(|name| Some(headers.iter().find(|(one, _)| *one == name)?.1), 1_000)
+    };
+    assert_eq!(["1000", "999", ""].map(left), [None, Some(90), None]);
+}
+
+#[test]
+fn status_says_what_runs_and_comment_what_a_merge_would_do() {
+    let dialect = Dialect(ForgeKind::Github);
+    let report = Report { status: HeadStatus::Failed, runs: Some("revision 3 runs".into()), ..Report::default() };
+    let description = &dialect.status("shop", &report).unwrap().body["description"];
+    assert_eq!(description, "The build or the deployment failed: revision 3 runs");
+    let changes = [("a`pi".to_owned(), ComposeAction::Deploy), ("db".to_owned(), ComposeAction::Create)].into();
+    let merge =
+        Some(MergePlan { is_refused: true, changes, abandoning: ["a`pi".to_owned()].into(), exposed: [].into() });
+    let body = dialect.comment("shop", &Report { target: 1, status: HeadStatus::Deployed, merge, ..report }, None).body;
+    let text = body["body"].as_str().unwrap();
+    assert!(
+        text.contains("be **refused**")
+            && text.ends_with("- deploy `api`, **which would leave its data**\n- create `db`"),
+        "{text}"
+    );
+}

@@ -72,6 +72,8 @@ impl World {
             app: "app".parse().unwrap(),
             url: None,
             urls: [].into(),
+            runs: None,
+            merge: None,
         });
         self.tracker.finish(self.now, target, &ending, app);
     }

@@ -24,7 +24,7 @@ fn deployed(tracker: &mut Tracker, target: Target) {
         START,
         target,
         &Ending::Deployed,
-        Some(Deployed { app: "app".parse().unwrap(), url: None, urls: [].into() }),
+        Some(Deployed { app: "app".parse().unwrap(), url: None, urls: [].into(), runs: None, merge: None }),
     );
 }
 
@@ -198,4 +198,50 @@ fn bot_needs_an_approval_and_takes_no_preview_meanwhile() {
     assert!(
         matches!(&tracker.plan(START, &facts(&record, &[]))[..], [Action::Build { tip, .. }] if tip.is_untrusted())
     );
+}
+
+#[test]
+fn preview_that_cannot_end_is_named_and_tried_again_while_the_branch_goes_on() {
+    let (record, mut tracker) = (connected(), Tracker::default());
+    tracker.observe(START, Snapshot { closed: [7].into(), ..snapshot(&[(BRANCH, "m")]) });
+    assert_eq!(tracker.plan(START, &facts(&record, &[7]))[0], Action::End(7));
+    tracker.not_ended(START, "it is stuck".into());
+    assert_eq!((tracker.plan(START, &facts(&record, &[7])), tracker.reports(START).len()), (vec![], 1));
+    assert_eq!(tracker.state().end_error.as_deref(), Some("it is stuck"));
+    let now = tracker.next_poll(&record);
+    assert_eq!((now.since(START).as_secs(), tracker.plan(now, &facts(&record, &[7]))), (2, vec![Action::End(7)]));
+    tracker.plan(now, &facts(&record, &[]));
+    assert_eq!(tracker.state().end_error, None);
+}
+
+/// The requests of an hour with 14 pull requests that have these checks, a delivery every 12 s, and this many requests left at first.
+fn requests_of_an_hour(checks: &Checks, left: u64) -> u64 {
+    let (mut record, mut tracker, mut requests) = (connected(), Tracker::default(), 0);
+    (record.settings.forge, record.settings.wait_for_checks) = (ForgeKind::Github, true);
+    for second in 0..3_600 {
+        let now = Instant::from_millis(second * 1_000);
+        if second % 12 != 0 && now < tracker.next_poll(&record) {
+            continue;
+        }
+        let poll = tracker.poll(now, &facts(&record, &[]));
+        let mut found = Snapshot::default();
+        if poll.pull_request_age_s.is_some() {
+            found = snapshot(&Vec::from_iter((1..=14).map(|number| (number, "c"))));
+            requests += 1;
+            for (_, tip) in found.open.iter_mut().filter(|(target, _)| !poll.settled.contains_key(target)) {
+                (tip.checks, requests) = (Some(checks.clone()), requests + 3);
+            }
+            found.reserve_s = (left.saturating_sub(requests) < 1_000).then_some(3_600 - second);
+        }
+        tracker.observe(now, found);
+        assert_eq!(tracker.plan(now, &facts(&record, &[])), []);
+    }
+    requests
+}
+
+#[test]
+fn waiting_pull_requests_leave_the_rate_limit_to_the_branch() {
+    assert!((500..1_000).contains(&requests_of_an_hour(&Checks::Failed("test".into()), 5_000)));
+    assert!((500..1_500).contains(&requests_of_an_hour(&Checks::Absent, 5_000)));
+    assert!((1_000..1_100).contains(&requests_of_an_hour(&Checks::Pending("test".into()), 2_000)));
 }

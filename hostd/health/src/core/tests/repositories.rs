@@ -34,6 +34,7 @@ fn problems_of_a_repository_have_one_alert_each() {
             let state = &mut connect(seen).state;
             (state.report_error, state.report_error_code) = (Some("no".into()), Some(Fault::RepositoryAccessDenied));
         }),
+        (Fault::PreviewStuck, Warning, |seen| connect(seen).state.end_error = Some("no".into())),
         (Fault::RepositoryHeld, Info, |seen| {
             connect(seen).hold = Some(Hold { paused_by: Some("ann".into()), replaced: None, message: "paused".into() });
         }),
