@@ -55,6 +55,8 @@ pub struct Listing {
     pub name: String,
     /// One line about the app.
     pub description: String,
+    /// Its category, in lower case. It is empty if the catalog gives none.
+    pub category: String,
     /// The URL of the app's manual.
     pub documentation: Option<String>,
 }
@@ -126,6 +128,7 @@ impl Catalog {
             Listing {
                 name: name.clone(),
                 description: os::text::printable(entry.slogan.as_deref().unwrap_or_default(), 200),
+                category: os::text::printable(entry.category.as_deref().unwrap_or_default(), 40).to_lowercase(),
                 documentation: manual.filter(is_url).map(str::to_owned),
             }
         };
@@ -164,7 +167,7 @@ impl Catalog {
 
 /// The explanation of a new app's password.
 pub const PASSWORD_NOTE: &str = "the app's URLs take this password with any user name, so that no stranger gets its setup page; it is \
-                                 not shown again. Once you have an account, remove the `x-slipway` with its digest from the file and deploy it. Until then, \
+                                 not shown again. Once you have an account, remove the key with its digest from the file and deploy it. Until then, \
  the app gets no header Authorization, which its API may need, and its TCP ports admit nobody";
 
 /// A random password for [`Choices`].

@@ -104,7 +104,7 @@ pub fn choose(language: Language, asks: &Asks, deployed: &Deployed) -> Result<Ch
     };
     let choice = |version, reason, warning| {
         let reason = match suited {
-            Some((other, why)) if *other == version => format!("{why}, now pinned for this app"),
+            Some((other, why)) if *other == version => format!("{why}, pinned once it is deployed"),
             _ => reason,
         };
         Choice { runtime: Runtime { language, version }, reason, warning }
@@ -115,7 +115,7 @@ pub fn choose(language: Language, asks: &Asks, deployed: &Deployed) -> Result<Ch
             let reason = if kept.is_some() {
                 "the version of the last deployment"
             } else {
-                "the default, now pinned for this app"
+                "the default, pinned once it is deployed"
             };
             return Ok(choice(best(&Range::any()).expect("every language has a default"), reason.to_owned(), None));
         }

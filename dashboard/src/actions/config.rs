@@ -18,8 +18,17 @@ pub(super) fn next_release(request: &Request<'_>, app: &str, description: &str) 
     Ok(next_release::copy(&app, optional(coming)?.as_ref(), description))
 }
 
+/// Whether the app in the path is a project's own.
+fn is_project(request: &Request<'_>) -> Result<bool, ApiError> {
+    Ok(types::compose::home_of(&request.api.call(&endpoints::APP, &[request.param(0)], &())?).is_some())
+}
+
 pub(super) fn deploy(request: &Request<'_>, new: &NewRelease) -> Result<Outcome, ApiError> {
     let release = request.api.call(&endpoints::RELEASE_CREATE, &[], new)?;
+    if is_project(request)? {
+        let text = "Saved. Services that use the change are listed as pending until you deploy them".to_owned();
+        return Ok(Outcome::Go(text, format!("/apps/{}/project", request.param(0))));
+    }
     let verb = if release.artifacts.is_empty() { "Saved" } else { "Deploying" };
     Ok(Outcome::Done(format!("{verb} v{}: {}", release.version, release.description)))
 }
@@ -54,12 +63,7 @@ fn edited(request: &Request<'_>, form: &Form) -> Result<(NewRelease, Vec<String>
     let mut new = next_release(request, request.param(0), &format!("set {}", names.join(", ")))?;
     let app = request.api.call(&endpoints::APP, &[request.param(0)], &())?;
     let mut notes = Vec::from_iter(left_out.into_iter().chain(next_release::managed_warnings(&names, &resources)));
-    if types::compose::home_of(&app).is_some() {
-        notes.push(
-            "The services get the change with \"Apply and deploy\" on the page Project, or with the next deployment."
-                .to_owned(),
-        );
-    } else {
+    if types::compose::home_of(&app).is_none() {
         notes.extend(next_release::project_note(&app, &new.meta, &names));
     }
     let settings = names.iter().filter(|name| types::stack::is_build_setting(name));
@@ -79,10 +83,11 @@ pub(super) fn preview(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
         &[request.param(0)],
         &NewPlan { release: Some(new), ..NewPlan::default() },
     )?;
+    let is_project = is_project(request)?;
     let fields = json!({ "name": form.raw("name"), "value": form.raw("value"), "type": form.text("type"), "env": form.raw("env"), "base": base });
     Ok(Outcome::Show(
         "config-preview",
-        json!({ "name": request.param(0), "plan": plan, "fields": fields, "notes": notes }),
+        json!({ "name": request.param(0), "plan": plan, "fields": fields, "notes": notes, "is_project": is_project }),
     ))
 }
 

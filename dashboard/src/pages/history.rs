@@ -4,6 +4,7 @@ use api::controller as endpoints;
 use os::clock::WallTime;
 use serde_json::{Map, Value, json};
 use types::ApiError;
+use types::compose::is_internal;
 
 use super::app::items;
 use crate::limits::PAGE_ROWS;
@@ -29,11 +30,20 @@ fn rows(releases: Vec<Value>, mut builds: Vec<Value>, mut deployments: Vec<Value
 
 /// `part` selects the rows that have a `build` or a `deployment`.
 pub(super) fn load(request: &Request<'_>, part: Option<&str>) -> Result<Value, ApiError> {
-    let releases = items(request.of_app(&endpoints::APP_RELEASES)?);
+    let (internal, releases): (Vec<_>, Vec<_>) =
+        request.api.call(&endpoints::APP_RELEASES, &[request.param(0)], &())?.into_iter().partition(is_internal);
+    let releases = items(json!(releases));
     let version = |release: &Value| Some((release["id"].as_str()?.to_owned(), release["version"].clone()));
     let versions = Map::from_iter(releases.iter().filter_map(version));
-    let builds = items(request.of_app(&endpoints::BUILDS)?);
+    let mut builds = items(request.of_app(&endpoints::BUILDS)?);
     let has_builds = !builds.is_empty();
+    // The build of a service belongs to the first release that has its code.
+    for build in &mut builds {
+        let Some(code) = internal.iter().find(|code| build["id"] == code.id.as_str()) else { continue };
+        if let Some(release) = releases.iter().rfind(|release| release["artifacts"] == json!(code.artifacts)) {
+            build["version"] = release["version"].clone();
+        }
+    }
     let mut rows = rows(releases, builds, items(request.of_app(&endpoints::DEPLOYMENTS)?));
     rows.retain(|row| part.is_none_or(|part| !row[part].is_null()));
     let (total, offset) = (rows.len(), request.query("offset").parse().unwrap_or(0).min(rows.len()));

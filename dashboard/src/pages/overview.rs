@@ -91,11 +91,17 @@ pub(super) fn new_from_source(request: &Request<'_>) -> Result<Value, ApiError> 
 pub(super) fn catalog(request: &Request<'_>) -> Result<Value, ApiError> {
     new_app(request)?;
     let found = crate::catalog::read(request).map(|(catalog, _)| {
-        let listings = catalog.search(request.query("words"));
+        let mut listings = catalog.search(request.query("words"));
+        let mut categories = std::collections::BTreeMap::<String, usize>::new();
+        for listing in listings.iter().filter(|listing| !listing.category.is_empty()) {
+            *categories.entry(listing.category.clone()).or_default() += 1;
+        }
+        let category = request.query("category");
+        listings.retain(|listing| category.is_empty() || listing.category == category);
         let offset = request.query("offset").parse().unwrap_or(0).min(listings.len());
         let row = |one: &Listing| json!({ "listing": one, "project": compose::catalog::project_name(&one.name) });
         let rows = Vec::from_iter(listings.iter().skip(offset).take(PAGE_ROWS).map(row));
-        json!({ "credit": catalog.credit, "rows": rows, "total": listings.len(), "offset": offset, "page_rows": PAGE_ROWS })
+        json!({ "credit": catalog.credit, "categories": categories, "rows": rows, "total": listings.len(), "offset": offset, "page_rows": PAGE_ROWS })
     });
     Ok(found.unwrap_or_else(|error| json!({ "error": crate::render::error_data(&error) })))
 }

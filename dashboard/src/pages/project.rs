@@ -22,6 +22,11 @@ pub(super) fn load(request: &Request<'_>) -> Result<Value, ApiError> {
         let own = optional(request.get(&endpoints::APP, &[service["app"].as_str().unwrap_or_default()], &[]))?
             .unwrap_or_default();
         let names = |key: &str| json!(Vec::from_iter(own["meta"][key].as_str().unwrap_or_default().split_whitespace()));
+        if service["state"] == "managed" {
+            let summary =
+                request.get(&endpoints::APP_SUMMARIES, &[], &[("app", own["name"].as_str().unwrap_or_default())])?;
+            service["database"] = summary["apps"][0]["state"].clone();
+        }
         (service["needs"], service["refers_to"]) = (names("compose.depends_on"), names("compose.references"));
     }
     let mut home = None;
@@ -33,6 +38,8 @@ pub(super) fn load(request: &Request<'_>) -> Result<Value, ApiError> {
         .as_ref()
         .filter(|home| home.preview.is_none())
         .map(|home| request.get(&endpoints::PREVIEWS, &[home.id.as_str()], &[]));
+    let builds = home.as_ref().map(|home| request.get(&endpoints::BUILDS, &[home.id.as_str()], &[])).transpose()?;
+    let build = builds.unwrap_or_default()[0].clone();
     let own = base_name(name, app.meta.get(META_ENVIRONMENT).map(String::as_str));
     let mut environments =
         request.api.call_query(&endpoints::APP_SUMMARIES, &[], &[("search", own), ("count", "100")], &())?.apps;
@@ -46,6 +53,7 @@ pub(super) fn load(request: &Request<'_>) -> Result<Value, ApiError> {
     let has_plan =
         !revisions.is_empty() && app.preview.is_none() && services.iter().any(|service| service["desired"] != 0);
     Ok(json!({
+        "build": build,
         "revisions": rows(&revisions),
         "pending": if has_plan { pending(request, name) } else { Vec::new() },
         "project": name,

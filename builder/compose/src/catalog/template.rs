@@ -236,7 +236,7 @@ impl Converter {
         let is_postgres = ["library/postgres", "postgis/postgis", "pgvector/pgvector"].contains(&image.repository())
             && http.is_none();
         let password = image::digest_of(choices.password.as_bytes());
-        let settings = match http {
+        let mut settings = match http {
             Some(_) if choices.store_format < types::host::VISITORS_FORMAT => {
                 Some(json!({ "routes": [{ "policy": { "password_sha256": password } }] }))
             }
@@ -244,6 +244,12 @@ impl Converter {
             None => (is_postgres && choices.is_managed).then(|| json!({ "managed": true })),
         };
         self.notes.extend((is_postgres && !choices.is_managed).then(|| format!("{name} can be a managed PostgreSQL, with backups and failover: add `x-slipway: {{managed: true}}` to it")));
+        // Its app and its URL would have the name twice.
+        if let Some(settings) = &mut settings
+            && name == choices.project
+        {
+            settings["app"] = json!(name);
+        }
         service.extend(settings.map(|settings| ("x-slipway".to_owned(), settings)));
         Ok(())
     }
@@ -356,14 +362,16 @@ pub(super) fn convert(
     converter.pin(&mut services, pin);
     let file = converter.file(choices.project, &services);
     let declared = converter.variables.declared.take();
+    let is_name_taken =
+        services.values().any(|service| service.get("x-slipway").is_some_and(|own| !own["app"].is_null()));
+    let home = format!("{}{}", choices.project, if is_name_taken { "-project" } else { "" });
     for (is_required, text) in [(true, "warning: it needs"), (false, "it takes the optional")] {
         let names = declared
             .iter()
             .filter(|(_, one)| one.stored && one.default.is_none() == is_required)
             .map(|(name, _)| name.as_str());
         let names = Vec::from_iter(names).join(", ");
-        let note =
-            format!("{text} {names}; after `slipway project up`: slipway env set NAME=- --app {}", choices.project);
+        let note = format!("{text} {names}; after `slipway project up`: slipway env set NAME=- --app {home}");
         converter.notes.extend((!names.is_empty()).then_some(note));
     }
     let notes = converter.notes.iter().map(|note| os::text::printable(note, 2_000)).collect();

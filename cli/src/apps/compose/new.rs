@@ -48,8 +48,10 @@ pub(super) fn new(context: &Context, args: &New, project: Option<&str>, file: &P
             return term::json(&found);
         }
         term::table(
-            &["TEMPLATE", "DESCRIPTION"],
-            &Vec::from_iter(found.iter().map(|one| vec![one.name.clone(), one.description.clone()])),
+            &["TEMPLATE", "CATEGORY", "DESCRIPTION"],
+            &Vec::from_iter(
+                found.iter().map(|one| vec![one.name.clone(), one.category.clone(), one.description.clone()]),
+            ),
         );
         term::note(if found.is_empty() { "no template matches" } else { "next: slipway project new TEMPLATE" });
         return Ok(());
