@@ -11,8 +11,8 @@ use testbed::cluster::Options;
 use testbed::scenario::dockerfiles::{self, Selection};
 use testbed::scenario::{
     crowd, density, deploys, errors, examples, growth, hostile, idle, kills, large, losses, machine, matrix,
-    move_faults, overlay, power, previews, propagation, rollbacks, rollouts, rollovers, samples, scan, soak, starts,
-    store,
+    move_faults, overlay, power, previews, projects, propagation, rollbacks, rollouts, rollovers, samples, scan, soak,
+    starts, store,
 };
 use testbed::store::members::Maker;
 use testbed::{Cluster, Hosts, persistent, say};
@@ -49,6 +49,9 @@ cargo xtask testbed VERB
   model [SEEDS] [MOVES] [--seed S] [--shrink N]
                               SEEDS random sequences (20) of MOVES commands and faults (60) on 3 hosts, compared with a model after
                               each; a failure is shrunk with up to N replays (30)
+  model [SEEDS] [MOVES] --project [--seed S]
+                              the same on one host, with random edits of a project's file, rollbacks, promotions and previews
+  rollbacks [N] --project     N rollbacks (20) of five services on 3 hosts, under requests
   rollbacks [N]               N times (20) back and forth between two releases on 3 hosts: how soon all traffic has moved, with
                               the time of each step
   rollovers [N] [--seed S]    N deployments (50) of all strategies on 3 hosts, in each of which the acting controller, the scheduler
@@ -121,6 +124,7 @@ cargo xtask testbed VERB
                               with --bare, the new hosts have no stack layers and no package mirror
   upgrade BINARY              a cluster of an earlier release, with data and a bucket that a rehearsal has written to, is upgraded
                               host by host: all of its data must open, and must survive a backup and a restore
+  upgrade BINARY --project    the same for a project with a repository, two environments and a preview: no job may restart
   released BINARY DIR         write the data directories of 3 hosts, backups and an export with the binary of a release, for the tests
                               of later ones
   upgrades [--from BINARY] [--only PART,..] [--rate N]
@@ -212,6 +216,7 @@ fn run() -> Result<()> {
         Some("move-faults") => println!("{}", move_faults::run(number(1, 30).try_into()?, seed(&args)?)),
         Some("backup-faults") => testbed::scenario::backup_faults::run(number(1, 10), number(2, 20), seed(&args)?),
         Some("disasters") => disasters(number(1, 5), number(2, 2_048), args.iter().any(|arg| arg == "--bare")),
+        Some("upgrade") if args.get(2).is_some_and(|word| word == "--project") => projects::upgrade(args[1].as_ref()),
         Some("upgrade") => testbed::scenario::upgrade::run(args.get(1).context("name the earlier binary")?.as_ref()),
         Some("released") if args.len() == 3 => testbed::scenario::released::write(args[1].as_ref(), args[2].as_ref()),
         Some("upgrades") => return upgrades(&args),
@@ -222,6 +227,7 @@ fn run() -> Result<()> {
         Some("preview-sleep") => previews::sleepers(number(1, 50)),
         Some("preview-sequences") => previews::sequences::run(number(1, 200), seed(&args)?),
         Some("model") => return model(&args, number(1, 20), number(2, 60)),
+        Some("rollbacks") if args.iter().any(|word| word == "--project") => projects::rollbacks(number(1, 20)),
         Some("rollbacks") => print!("{}", rollbacks::run(number(1, 20))),
         Some("rollovers") => print!("{}", rollovers::run(number(1, 50), seed(&args)?)),
         Some("unfit" | "stalls") => return host_faults(&args, number(1, 20)),
@@ -609,6 +615,13 @@ fn soaked(args: &[String]) -> Result<()> {
 
 fn model(args: &[String], seeds: u32, moves: u32) -> Result<()> {
     let first = seed(args)?;
+    if args.iter().any(|word| word == "--project") {
+        let (commands, failures) =
+            testbed::model::project::run(first..first + u64::from(seeds), usize::try_from(moves)?);
+        println!("{commands} commands, {} violations", failures.len());
+        anyhow::ensure!(failures.is_empty(), "the project does not agree with the model");
+        return Ok(());
+    }
     let replays = usize::try_from(number_flag(args, "--shrink")?.unwrap_or(30))?;
     let report = testbed::model::run(first..first + u64::from(seeds), usize::try_from(moves)?, replays);
     print!("{report}");

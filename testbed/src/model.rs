@@ -3,9 +3,11 @@
 //!
 //! `step` has the commands, `state` their expected effects, `world` runs them, `observe` reads the cluster, and `shrink` shortens a
 //! sequence that fails. A step that does not fit the model's state is skipped, so every part of a sequence is a sequence too.
+//! [`project`] has sequences of its own, which edit a project's file.
 
 mod guard;
 mod observe;
+pub mod project;
 mod setting;
 mod shrink;
 mod state;

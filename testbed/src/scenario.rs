@@ -31,6 +31,7 @@ pub mod pg;
 pub mod power;
 pub mod previews;
 pub mod problems;
+pub mod projects;
 pub mod propagation;
 pub mod released;
 pub mod rollbacks;

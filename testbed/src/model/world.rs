@@ -1,6 +1,6 @@
 //! Runs sequences on a cluster of three hosts, and checks the rules after each move.
 
-mod terminal;
+pub(super) mod terminal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -50,6 +50,13 @@ fn cluster_agrees_with_the_model_after_random_commands() {
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
+fn cluster_project_agrees_with_the_model_after_random_edits() {
+    let (commands, failures) = model::project::run(2..4, 40);
+    assert!(failures.is_empty() && commands >= 80, "{commands} commands: {failures:#?}");
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_commands_change_only_what_they_name_and_can_be_undone() {
     let withdrawn = [ToggleLink("blog", "shop"), TogglePort("blog")];
     let swapped = [Rename("shop", "wiki"), Rename("blog", "shop"), SetMark("wiki", 3), SetMark("shop", 4)];

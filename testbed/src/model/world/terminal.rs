@@ -111,7 +111,7 @@ impl Terminal {
 }
 
 /// Run a command in a process group of its own. It gets a Ctrl-C when its time is over.
-fn run(
+pub(in crate::model) fn run(
     host: &Cluster,
     stranger: &AnonymousClient,
     mut command: Command,
