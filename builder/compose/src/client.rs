@@ -166,6 +166,10 @@ impl<S: Supplier> Deployment<'_, S> {
         if !status.has(Capability::ProjectRevisions) {
             (project.starts_empty, project.keeps_partial) = (false, false);
             project.preview_environments.clear();
+            // That controller would take them from an environment that has them.
+            for (name, routes) in std::mem::take(&mut project.inherited_routes) {
+                project.services.entry(name).and_modify(|service| service.settings.routes.extend(routes));
+            }
         }
         let has_settings = status.has(Capability::ProjectSettings);
         if !has_settings {

@@ -136,21 +136,21 @@ fn services_with_routes(document: &Node) -> Vec<String> {
 
 /// Remove the domains that an environment's own file does not name, since they are production's. Returns a note for each service.
 fn leave_out_domains(project: &mut Project, environment: &str, with_own_routes: &[String]) -> Vec<Finding> {
-    let mut left_out = Vec::new();
     for (name, service) in project.services.iter_mut().filter(|(name, _)| !with_own_routes.contains(name)) {
         let (domains, others): (Vec<_>, Vec<_>) =
             std::mem::take(&mut service.settings.routes).into_iter().partition(|route| !route.domain.is_empty());
         service.settings.routes = others;
         if !domains.is_empty() {
-            left_out.push((name.clone(), Vec::from_iter(domains.into_iter().map(|route| route.domain + &route.path))));
+            project.inherited_routes.insert(name.clone(), domains);
         }
     }
-    let note = |(service, domains): (String, Vec<String>)| {
-        let text = format!("the environment {environment} does not get {}", domains.join(", "));
+    let note = |(service, routes): (&String, &Vec<types::compose::RouteSettings>)| {
+        let domains = Vec::from_iter(routes.iter().map(|route| format!("{}{}", route.domain, route.path))).join(", ");
+        let text = format!("the environment {environment} does not get {domains}, unless it has that already");
         let hint = format!("To give it domains, set the service's `routes` in compose.{environment}.yaml.");
         project.finding(&format!("services.{service}.x-slipway.routes"), text).with_hint(hint)
     };
-    left_out.into_iter().map(note).collect()
+    project.inherited_routes.iter().map(note).collect()
 }
 
 fn in_order(mut findings: Vec<Finding>) -> Vec<Finding> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use stdx::IntoTree as _;
-use types::compose::{Builder, ProjectPreviews, ProjectVariable, ServiceSettings, VolumeStandby};
+use types::compose::{Builder, ProjectPreviews, ProjectVariable, RouteSettings, ServiceSettings, VolumeStandby};
 
 use crate::{Finding, Location};
 
@@ -40,6 +40,9 @@ pub struct Project {
     /// The environment.
     #[serde(skip)]
     pub environment: Option<String>,
+    /// The routes of each service that only production's files name.
+    #[serde(skip)]
+    pub inherited_routes: BTreeMap<String, Vec<RouteSettings>>,
     /// The project directory.
     #[serde(skip)]
     pub directory: PathBuf,

@@ -66,5 +66,5 @@ pub use state::{
 };
 pub use steps::{down, plan};
 pub use target::{BEFORE_FIRST, Target, may_complete, rollout};
-pub use undo::{baseline, stop_order, undo};
+pub use undo::{baseline, is_switched, note_steps, stop_order, undo};
 pub use variables::{Secrets, generated, needs_home, preview_environment};

@@ -21,18 +21,26 @@ pub(crate) fn draft(
 ) -> Result<Option<(Revision, ComposeProject)>, ApiError> {
     let store = &controller.store;
     let mut revision = compose::revision(request, plan, cluster);
-    let file = compose::file_of(request, cluster);
-    let latest = projects::latest(store, name, cluster)?;
-    if let Some(latest) = &latest
-        && revision.changed(Some(latest)).is_empty()
-        && projects::file(controller, store, name, latest.number)?.as_ref() == Some(&file)
-    {
-        return Ok(None);
-    }
-    revision.number = latest.map_or(0, |latest| latest.number) + 1;
+    let mut file = compose::file_of(request, cluster);
     if let Some(Reuse::Rollback(number)) = request.reuses {
         revision.copy_of = Some(projects::revision(store, name, number)?.map_or(number, |target| target.original()));
     }
+    let Some(latest) = projects::latest(store, name, cluster)? else {
+        return Ok(Some((Revision { number: 1, ..revision }, file)));
+    };
+    let latest_file = projects::file(controller, store, name, latest.number)?;
+    // The request has the earlier settings of held services, which are not the file's.
+    if let Some(own) = &latest_file
+        && request.only_has_variables()
+    {
+        file.values.retain(|name, _| own.variables.contains_key(name));
+        file = ComposeProject { values: file.values, ..own.clone() };
+    }
+    let is_same_step = revision.copy_of.is_none_or(|original| original == latest.original());
+    if is_same_step && revision.changed(Some(&latest)).is_empty() && latest_file.as_ref() == Some(&file) {
+        return Ok(None);
+    }
+    revision.number = latest.number + 1;
     Ok(Some((revision, file)))
 }
 

@@ -123,7 +123,9 @@ pub(crate) fn other_environment(store: &StoreClient, home: &App) -> Result<Optio
     };
     let is_same = |other: &str| other.trim_end_matches(".git") == url.trim_end_matches(".git");
     let mut others = BTreeMap::new();
-    for id in CONNECTIONS.select(store, |row| is_same(&row.value.settings.url).then_some(row.value.app))? {
+    for id in CONNECTIONS
+        .select(store, |row| (row.value.has_api() && is_same(&row.value.settings.url)).then_some(row.value.app))?
+    {
         let Some(app) = APPS.get(store, &[id.as_str()])?.map(|row| row.value) else { continue };
         // Production's name is the start of all others.
         if let Some((project, _)) = project_names(&app).filter(|(project, other)| *other == base && *project < own) {

@@ -75,7 +75,7 @@ fn rollback_takes_all_services_back_and_keeps_generated_secrets() {
     has(&output, &["from r3 to r1", "stop shop-extra", "revision 4 runs"]);
     assert!(!output.contains("release command"), "{output}");
     assert_eq!(colours(world), ["red"; 3]);
-    assert_eq!(variable(world, "api", "SESSION"), "rotated");
+    assert_eq!(["SESSION", "STRIPE"].map(|name| variable(world, "api", name)), ["rotated", "none"]);
     has(&cli.ok("releases --app shop"), &["r4", "rollback to revision 1", "variables"]);
     has(&cli.fails("rollback v1 --app shop"), &["has only variables"]);
     let first = world.client.call(&api::controller::APP_RELEASES, &["shop"], &()).unwrap().pop().unwrap();
@@ -84,9 +84,7 @@ fn rollback_takes_all_services_back_and_keeps_generated_secrets() {
 
     has(&up(cli, shop("blue", &[])), &["held shop-web", "held shop-worker"]);
     assert_eq!(variable(world, "web", "COLOUR"), "red");
-    has(&cli.fails("project rollback 2"), &["apps were deleted: extra", "slipway undelete"]);
-    cli.ok("undelete shop-extra");
-    cli.ok("project rollback 2");
+    has(&cli.ok("project rollback 2"), &["undeleted app shop-extra"]);
     assert_eq!(colours(world), ["blue"; 3]);
     assert!(!cli.ok("project ps").contains("held"));
     has(&cli.fails("project rollback 9"), &["has no revision 9"]);
@@ -126,8 +124,53 @@ fn failed_service_takes_the_others_back_and_a_failed_migration_changes_none() {
     );
     has(&cli.fails("project up"), &["these services are deployed: api, worker", "slipway project rollback 1"]);
     assert_eq!(colours(world), ["blue", "red", "blue"]);
-    cli.ok("project rollback 1");
+    cli.ok("project rollback");
     assert_eq!(colours(world), ["red"; 3]);
+}
+
+#[test]
+fn undo_brings_back_the_tasks_and_the_sleep_that_the_file_had_dropped() {
+    let cluster = cluster();
+    let cli = &cluster.world.cli_as(Role::AppAdmin, &[]);
+    let settings = "[api]\n    x-slipway: {idle_s: 600, tasks: {report: {command: report, schedule: '0 3 * * *'}}, ";
+    let first = shop("red", &[("[api]\n    x-slipway: {", settings)]);
+    up(cli, first.clone());
+    cli.write("compose.yaml", shop("red", &[("WEB: x", "BEHAVE: crash")]));
+    has(&cli.fails("project up"), &["removed task report", "the services run revision 1"]);
+    cli.write("compose.yaml", first);
+    cli.ok("project up --dry-run --exit-code");
+}
+
+#[test]
+fn new_variables_leave_the_file_of_a_held_service_as_it_is() {
+    let cluster = cluster();
+    let world = &cluster.world;
+    let cli = &world.cli_as(Role::AppAdmin, &[]);
+    up(cli, shop("red", &[]));
+    up(cli, shop("blue", &[]));
+    cli.ok("rollback --app shop-api");
+    cli.ok("env set STRIPE=live --app shop");
+    assert_eq!(["COLOUR", "STRIPE"].map(|name| variable(world, "api", name)), ["red", "live"]);
+    cli.write("compose.staging.yaml", "services: {}");
+    cli.ok("project up --environment staging");
+    cli.ok("promote --from shop-staging --to shop --yes");
+    assert_eq!(colours(world), ["blue"; 3]);
+    cli.ok("project rollback");
+    assert_eq!(colours(world), ["red", "blue", "blue"]);
+}
+
+#[test]
+fn environment_keeps_a_domain_that_it_has_from_the_main_file() {
+    let cluster = cluster();
+    let cli = &cluster.world.cli_as(Role::AppAdmin, &[]);
+    let routes = |domains: &str| {
+        format!("services: {{web: {{image: 'box:1', ports: [8080], x-slipway: {{routes: [{domains}]}}}}}}")
+    };
+    cli.write("compose.yaml", format!("name: shop\n{}", routes("{domain: test.example}, {domain: live.example}")));
+    cli.write("compose.staging.yaml", routes("{domain: test.example}"));
+    cli.ok("project up --environment staging");
+    cli.write("compose.staging.yaml", "services: {}");
+    cli.ok("project up --environment staging --dry-run --exit-code");
 }
 
 #[test]
@@ -165,6 +208,8 @@ fn renamed_service_keeps_its_data_with_the_line_that_the_refusal_gives() {
         &cli.fails("project up --remove-orphans"),
         &["would get an empty volume at /data", "x-slipway: {app: shop-db}"],
     );
+    cli.ok("project down");
+    has(&cli.fails("project up --remove-orphans"), &["would get an empty volume at /data"]);
     has(&up(cli, file("store", ", x-slipway: {app: shop-db}")), &["was the service db"]);
     cli.ok("project up --dry-run --exit-code");
     assert_eq!(cli.json("project ps")[0]["service"], "store");

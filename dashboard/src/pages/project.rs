@@ -54,6 +54,7 @@ pub(super) fn load(request: &Request<'_>) -> Result<Value, ApiError> {
         !revisions.is_empty() && app.preview.is_none() && services.iter().any(|service| service["desired"] != 0);
     Ok(json!({
         "build": build,
+        "has_others": services.iter().any(|one| one["desired"] != 0 && one["revision"].is_null() && one["is_held"] != true),
         "revisions": rows(&revisions),
         "pending": if has_plan { pending(request, name) } else { Vec::new() },
         "project": name,

@@ -149,6 +149,17 @@ pub struct ComposeProject {
     /// A stored revision that takes the place of all other fields but `expects` and `promotes`, so that nothing is built.
     #[serde(skip_serializing_if = "is_default")]
     pub reuses: Option<Reuse>,
+    /// The routes of each service that only production's files name. An environment keeps those that a file has given it before.
+    #[serde(skip_serializing_if = "is_default")]
+    pub inherited_routes: BTreeMap<String, Vec<RouteSettings>>,
+}
+
+impl ComposeProject {
+    /// Whether it applies the present variables, and changes neither the file nor any code.
+    #[must_use]
+    pub fn only_has_variables(&self) -> bool {
+        self.reuses == Some(Reuse::Variables) && self.promotes.is_none()
+    }
 }
 
 /// One service of a Compose project.

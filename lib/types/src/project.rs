@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::app::Map;
-use crate::compose::{ComposeAction, ComposePlan, ComposeStatus, HOME};
-use crate::id::{AppId, ProcessType, ReleaseId, ResourceId, VolumeName};
+use crate::app::{Autoscale, Map};
+use crate::compose::{ComposeAction, ComposePlan, ComposeStatus, HOME, TaskSettings};
+use crate::id::{AppId, ProcessType, ReleaseId, ResourceId, TaskName, VolumeName};
 
 /// The revisions that a project keeps.
 pub const REVISIONS_MAX: u64 = 50;
@@ -86,6 +86,20 @@ pub fn rollback_target(revisions: &[Revision]) -> Option<&Revision> {
     revisions.iter().find(|revision| revision.number < current)
 }
 
+/// The revision whose file has the settings of an app's release. `revisions` are oldest first.
+#[must_use]
+pub fn deployed_in<'a>(revisions: &'a [Revision], app: &AppId, mut version: u64) -> Option<&'a Revision> {
+    let mut found = None;
+    for revision in revisions.iter().rev() {
+        match revision.services.values().find(|one| one.app == *app && one.version == version) {
+            Some(RevisionService { held_at: Some(earlier), .. }) => version = *earlier,
+            Some(_) => found = Some(revision),
+            None => {}
+        }
+    }
+    found
+}
+
 /// A service in a revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevisionService {
@@ -144,6 +158,14 @@ impl MergePlan {
     }
 }
 
+impl ComposeStatus {
+    /// Whether the service runs a release that the latest revision lacks, and is not held.
+    #[must_use]
+    pub fn has_other_code(&self) -> bool {
+        self.desired > 0 && self.revision.is_none() && !self.is_held
+    }
+}
+
 /// A line that says what the services of a project run.
 #[must_use]
 pub fn summary(services: &[ComposeStatus]) -> Option<String> {
@@ -152,7 +174,7 @@ pub fn summary(services: &[ComposeStatus]) -> Option<String> {
         Vec::from_iter(services.iter().filter(|one| is_meant(one)).map(|one| one.service.as_str())).join(", ")
     };
     let mut text = format!("revision {revision} runs");
-    let others = names(&|one| one.desired > 0 && one.revision.is_none() && !one.is_held);
+    let others = names(&ComposeStatus::has_other_code);
     for (label, names) in [("with other code", others), ("held at earlier code", names(&|one| one.is_held))] {
         if !names.is_empty() {
             text = format!("{text}; {label}: {names}");
@@ -207,6 +229,23 @@ pub struct Baseline {
     pub meta: Map,
     /// The routes of its ports.
     pub addresses: Vec<String>,
+    /// Whether the deployment changes its jobs. If not, it keeps any release and counts that people give it meanwhile.
+    pub is_touched: bool,
+    /// The settings that the deployment takes away before the switch.
+    pub removed: RemovedSettings,
+}
+
+/// The settings of a service that a deployment has taken away, and that its undo brings back.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemovedSettings {
+    /// Its tasks.
+    pub tasks: BTreeMap<TaskName, TaskSettings>,
+    /// The autoscaling of its process types.
+    pub autoscale: BTreeMap<ProcessType, Autoscale>,
+    /// Their idle times, in seconds.
+    pub idle_s: BTreeMap<ProcessType, u32>,
+    /// Its host timeouts in seconds, each with its process type if it has one.
+    pub host_timeouts_s: BTreeSet<(Option<ProcessType>, u32)>,
 }
 
 #[cfg(test)]

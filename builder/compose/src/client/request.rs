@@ -59,6 +59,7 @@ impl Request {
             disabled: project.disabled_services.iter().cloned().into_set(),
             variables: project.settings.variables.clone(),
             previews: project.settings.previews.clone(),
+            inherited_routes: project.inherited_routes.clone(),
             keeps_partial: project.settings.rollback_on_failure == Some(false),
             environment: project.environment.clone().unwrap_or_default(),
             ..ComposeProject::default()

@@ -1,12 +1,14 @@
 //! The revisions of a project: lists them, goes back to one, and applies changed variables.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use api::controller::{self as endpoints, Capability};
 use appspec::next_release::META_COMMIT;
-use rpc::Client;
+use rpc::{CallError, Client};
 use types::Fault;
 use types::app::{App, Release};
-use types::compose::{ComposePlan, ComposeProject, home_of};
+use types::compose::{ComposeAction, ComposePlan, ComposeProject, ComposeStatus, home_of};
 use types::project::{Reuse, Revision, rollback_target};
 
 use super::show;
@@ -86,6 +88,29 @@ pub(crate) fn number(text: &str) -> Option<u64> {
     text.strip_prefix('r').unwrap_or(text).parse().ok()
 }
 
+/// The revision that a rollback without a number goes to. After a deployment that has ended halfway, that is the latest.
+fn previous(controller: &Client, project: &str, revisions: &[Revision]) -> Result<u64> {
+    let mut others = controller.call(&endpoints::COMPOSE, &[project], &())?;
+    others.retain(ComposeStatus::has_other_code);
+    if let Some(latest) = revisions.first()
+        && !others.is_empty()
+    {
+        let request = ComposeProject { reuses: Some(Reuse::Rollback(latest.number)), ..ComposeProject::default() };
+        let mut changes = controller.call(&endpoints::COMPOSE_PLAN, &[project], &request)?.services;
+        changes.retain(|change| change.action != ComposeAction::Unchanged);
+        if changes.iter().any(|change| others.iter().any(|service| service.app == change.app)) {
+            return Ok(latest.number);
+        }
+    }
+    let Some(target) = rollback_target(revisions) else {
+        let error = Fault::NoReleaseBefore.error(format!("project {project} has no revision to go back to"));
+        let hint = "deploy the earlier files again, as `slipway rebuild COMMIT` does for a repository\n\
+                    `slipway rollback --app APP` takes one service back to its previous release";
+        return Err(error.hint(hint).into());
+    };
+    Ok(target.number)
+}
+
 pub(crate) fn rollback(context: &Context, project: &str, wanted: Option<&str>, dry_run: bool) -> Result<()> {
     let controller = context.controller()?;
     let revisions = all(&controller, project)?;
@@ -94,12 +119,7 @@ pub(crate) fn rollback(context: &Context, project: &str, wanted: Option<&str>, d
             invalid(format!("{text} is not the number of a revision, such as r3"))
                 .hint(format!("`slipway project releases --project-name {project}` lists them"))
         })?,
-        None => rollback_target(&revisions).map(|revision| revision.number).ok_or_else(|| {
-            let text = format!("project {project} has no revision to go back to");
-            Fault::NoReleaseBefore
-                .error(text)
-                .hint("deploy the earlier files again; `slipway rebuild COMMIT` does that for a repository")
-        })?,
+        None => previous(&controller, project, &revisions)?,
     };
     let title =
         revisions.first().map(|current| format!("Rolling back {project} from r{} to r{target}", current.number));
@@ -116,9 +136,25 @@ pub(crate) fn apply_variables(context: &Context, controller: &Client, app: &App,
     if !is_used || controller.call(&endpoints::COMPOSE, &[project], &())?.iter().all(|service| service.desired == 0) {
         return Ok(false);
     }
+    await_run(controller, project);
     let title = Some(format!("Applying the variables to the services of {project}"));
     deploy(context, controller.clone(), project, (Reuse::Variables, title), false)?;
     Ok(true)
+}
+
+/// Wait while the project is being deployed. Each step of a run has a deadline.
+fn await_run(controller: &Client, project: &str) {
+    let request = ComposeProject { reuses: Some(Reuse::Variables), ..ComposeProject::default() };
+    let is_open = || match controller.call(&endpoints::COMPOSE_PLAN, &[project], &request) {
+        Err(CallError::Refused(error)) => error.fault() == Fault::DeploymentUnderWay,
+        _ => false,
+    };
+    if is_open() {
+        term::note(&format!("the variables are stored; waiting for the deployment of {project} that is in progress"));
+        while is_open() {
+            os::clock::pause(Duration::from_secs(1));
+        }
+    }
 }
 
 /// Give the services of one project the code of another's. Each project keeps its file and its variables.

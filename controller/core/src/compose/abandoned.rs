@@ -11,7 +11,8 @@ use types::{ApiError, Fault};
 
 use super::datastores::{Databases, settings_of};
 use super::environments::for_all_environments;
-use super::managed::Login;
+use super::managed::{Login, NewDatabase};
+use super::owned::Owned;
 use super::schedule::{Plan, ServicePlan};
 use super::state::Member;
 use super::target::{Inputs, Target};
@@ -51,6 +52,7 @@ impl ServicePlan {
             found.extend(inputs.left_datastore(name, database.kind, target));
         }
         found.extend(inputs.left_own_datastores());
+        found.extend(inputs.left_alias());
         for data in found {
             self.change.notes.push(format!("warning: {}", data.description));
             self.change.abandons.push(data);
@@ -68,12 +70,14 @@ impl<'a> Inputs<'a> {
         !self.project.services.contains_key(service) && !self.project.disabled.contains(service)
     }
 
-    /// The apps whose work the service goes on with: its own, or for a new service the running ones that the file drops.
+    /// The apps whose work the service goes on with: its own, or for a new service those that the file drops.
     fn predecessors(self) -> Vec<&'a Member> {
         if let Some(member) = self.member().filter(|member| member.code().is_some()) {
             return [member].into();
         }
-        let dropped = self.cluster.services().filter(|(name, member)| self.is_dropped(name) && member.is_on());
+        // One that an earlier file has dropped is stopped, and in no revision since.
+        let is_current = |member: &Member| member.is_on() || self.cluster.recorded.contains(&member.app.id);
+        let dropped = self.cluster.services().filter(|(name, member)| self.is_dropped(name) && is_current(member));
         dropped.map(|(_, member)| member).collect()
     }
 
@@ -82,14 +86,20 @@ impl<'a> Inputs<'a> {
         if specs.is_empty() {
             specs.push(&target.spec);
         }
+        let wanted = Vec::from_iter(specs.into_iter().flat_map(|spec| &spec.volumes));
+        let is_gone = |old: &&ProcessVolume| wanted.iter().all(|new| new.path != old.path && new.name != old.name);
         let mut found = Vec::new();
-        for ProcessVolume { path, name, .. } in specs.into_iter().flat_map(|spec| &spec.volumes) {
+        for ProcessVolume { path, name, .. } in &wanted {
             let Some(new) = name else { continue };
             for member in self.predecessors() {
                 let is_own = self.member().is_some_and(|own| own.app.id == member.app.id);
-                let mounts =
-                    member.release.iter().flat_map(|release| release.processes.values()).flat_map(|spec| &spec.volumes);
-                let Some(old) = mounts.filter(|old| old.path == *path).find_map(|old| old.name.as_ref()) else {
+                let mounts = || {
+                    member.release.iter().flat_map(|release| release.processes.values()).flat_map(|spec| &spec.volumes)
+                };
+                // An image's next version may want its data at another path.
+                let moved = if is_own { mounts().find(is_gone) } else { None };
+                let Some(ProcessVolume { name: Some(old), .. }) = mounts().find(|old| old.path == *path).or(moved)
+                else {
                     continue;
                 };
                 // Each service has its own volume for a path without a source.
@@ -105,7 +115,7 @@ impl<'a> Inputs<'a> {
                         format!("to keep the data, add `volumes: {{{key}: {{name: {identity}}}}}` to the file")
                     }
                     (None, _) if !is_own => self.keep_app(self.service, member),
-                    _ => format!("to keep the data, give {path} the source that it had"),
+                    _ => format!("to keep the data, give {path} the source and the path that it had"),
                 };
                 let description =
                     format!("would get an empty volume at {path}, and leave its data in the volume {old}");
@@ -150,6 +160,25 @@ impl<'a> Inputs<'a> {
             }
         }
         None
+    }
+
+    /// The service's own datastore that the file stops naming, if it names a new one of that engine.
+    fn left_alias(self) -> Option<AbandonedData> {
+        let member = self.member()?;
+        let own = member.resources.iter().filter(|resource| resource.apps.first() == Some(&member.app.id));
+        let actual = Vec::from_iter(own.filter_map(|resource| settings_of(self.cluster, resource)));
+        let settings = self.own().settings.datastores.iter().filter(|one| one.service.is_none());
+        let wanted = Vec::from_iter(settings.filter_map(|one| Some(NewDatabase::new(one.engine?, one.clone()))));
+        let lacks = |all: &[NewDatabase], one: &NewDatabase| all.iter().all(|other| other.variable() != one.variable());
+        let owned = Owned::of(Some(member));
+        let old = actual.iter().find(|old| {
+            let is_replaced = wanted.iter().any(|new| new.kind == old.kind && lacks(&actual, new));
+            is_replaced && lacks(&wanted, old) && owned.has(&format!("datastore {}", old.variable()))
+        })?;
+        Some(AbandonedData {
+            description: format!("would get an empty {}, and leave its data in {}", old.kind.as_str(), old.variable()),
+            remedy: "to keep the data, leave the `alias` of its datastore as it was".into(),
+        })
     }
 
     /// The datastores of a dropped service, for which a new one would get empty ones.

@@ -7,11 +7,12 @@ use alloc::vec::Vec;
 
 use types::app::Map;
 use types::compose::{ComposeProject, DatastoreSettings};
+use types::datastore::Kind;
 use types::provider::Resource;
 use types::{ApiError, Fault};
 
 use super::commands::Priority;
-use super::managed::{Login, NewDatabase, Replacement, Rewritten};
+use super::managed::{Login, NewDatabase, Replacement, Rewritten, image_of};
 use super::names;
 use super::owned::Owned;
 use super::schedule::{Phase, ServicePlan, Step};
@@ -124,6 +125,14 @@ impl ServicePlan {
             let wanted =
                 DatastoreSettings { version: database.version, ..own.settings.managed.clone().unwrap_or_default() };
             self.compare(inputs, resource, &wanted)?;
+            if let Some(actual) = inputs.cluster.datastores.get(&resource.id).and_then(|actual| actual.version)
+                && let (None, (_, Some(named))) = (database.version, image_of(own))
+                && database.kind == Kind::Postgres
+            {
+                self.change.remind(format!(
+                    "warning: runs PostgreSQL {actual}, since no managed one has the version {named} of its image"
+                ));
+            }
             self.copy(member);
             return Ok(());
         }

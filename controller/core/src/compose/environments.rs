@@ -7,6 +7,8 @@ use alloc::string::String;
 use types::AppName;
 use types::compose::{ComposeProject, base_name};
 
+use super::items;
+use super::owned::Owned;
 use super::state::Cluster;
 use super::volume_names::recorded;
 
@@ -22,7 +24,7 @@ pub(super) fn for_all_environments(name: &str, project: &ComposeProject, own: &s
 }
 
 /// Replace production's names in a request with those of the project `name`, unless that has them itself. An app keeps a name that is not
-/// `taken`, if the project has no app that it could mean.
+/// `taken`, if the project has no app that it could mean. Of production's routes, a service keeps those that a file has given it.
 pub fn localize(name: &str, project: &mut ComposeProject, cluster: &Cluster, taken: &BTreeSet<AppName>) {
     let base = base_name(name, Some(&project.environment));
     let has_app = |app: &AppName| cluster.members.values().any(|member| member.app.name == *app);
@@ -43,5 +45,10 @@ pub fn localize(name: &str, project: &mut ComposeProject, cluster: &Cluster, tak
                 *volume = own;
             }
         }
+    }
+    for (service, routes) in core::mem::take(&mut project.inherited_routes) {
+        let owned = Owned::of(cluster.members.get(&service));
+        let kept = routes.into_iter().filter(|one| items::route(one).is_ok_and(|item| owned.has(&item.key())));
+        project.services.entry(service).and_modify(|spec| spec.settings.routes.extend(kept));
     }
 }

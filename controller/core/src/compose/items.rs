@@ -161,7 +161,7 @@ impl Item {
     }
 }
 
-fn route(wanted: &RouteSettings) -> Result<Item, ApiError> {
+pub(super) fn route(wanted: &RouteSettings) -> Result<Item, ApiError> {
     let mut route = wanted.clone();
     if route.policy.maintenance || !route.policy.weights.is_empty() {
         let error = ApiError::invalid("routes", "cannot set `maintenance` or `weights`");

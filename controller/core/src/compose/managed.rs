@@ -47,8 +47,7 @@ impl NewDatabase {
 
     /// The resource that matches a service's image.
     pub(super) fn of(name: &str, service: &ComposeService) -> Result<NewDatabase, ApiError> {
-        let last = service.image.split('@').next().and_then(|image| image.rsplit('/').next()).unwrap_or_default();
-        let (repository, tag) = last.split_once(':').unwrap_or((last, ""));
+        let (repository, major) = image_of(service);
         let kind = match repository {
             _ if service.build.is_some() => None,
             "postgres" | "postgresql" | "postgis" | "pgvector" => Some(Kind::Postgres),
@@ -64,11 +63,17 @@ impl NewDatabase {
             )
             .hint("leave that service out of --managed, or name its `engine` under x-slipway.managed")
         })?;
-        let major = tag.trim_start_matches("pg").split(['.', '-']).next().and_then(|major| major.parse().ok());
         let version = major.filter(|major| kind == Kind::Postgres && PostgresServer::MAJORS.contains(major));
         let postgis = settings.postgis.unwrap_or(repository == "postgis");
         Ok(NewDatabase { version: settings.version.or(version), postgis, ..NewDatabase::new(kind, settings) })
     }
+}
+
+/// The last part of the name of a service's image, and the major version in its tag.
+pub(super) fn image_of(service: &ComposeService) -> (&str, Option<u32>) {
+    let last = service.image.split('@').next().and_then(|image| image.rsplit('/').next()).unwrap_or_default();
+    let (repository, tag) = last.split_once(':').unwrap_or((last, ""));
+    (repository, tag.trim_start_matches("pg").split(['.', '-']).next().and_then(|major| major.parse().ok()))
 }
 
 /// The credentials of a resource.

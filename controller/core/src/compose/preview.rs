@@ -50,6 +50,7 @@ pub fn confine(project: &ComposeProject, preview: &Preview) -> (ComposeProject, 
         keeps_partial: project.keeps_partial,
         reuses: project.reuses,
         preview_environments: BTreeMap::new(),
+        inherited_routes: BTreeMap::new(),
     };
     (confined, notes)
 }

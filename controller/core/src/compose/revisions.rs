@@ -16,7 +16,7 @@ use super::abandoned::uses;
 use super::schedule::Plan;
 use super::sharing::mounted;
 use super::state::{Cluster, Member};
-use super::variables::is_secret;
+use super::variables::{self, is_secret};
 
 /// The file that a revision stores for a request: without the flags of the command, and with the variables that people have set.
 #[must_use]
@@ -30,6 +30,9 @@ pub fn file_of(request: &ComposeProject, cluster: &Cluster) -> ComposeProject {
     }
     let mut values =
         cluster.home().and_then(|home| home.release.as_ref()).map(|release| release.env.clone()).unwrap_or_default();
+    if let Some(Reuse::Rollback(_)) = request.reuses {
+        values = variables::rolled_back(request, &values);
+    }
     values.retain(|name, _| request.variables.get(name).is_some_and(|variable| variable.generate.is_none()));
     ComposeProject {
         services,
@@ -52,7 +55,8 @@ pub fn revision(request: &ComposeProject, plan: &Plan, cluster: &Cluster) -> Rev
     for (name, member) in cluster.services().filter(|(name, _)| request.services.contains_key(*name)) {
         let release = if member.database().is_some() { None } else { member.code() };
         let specs = release.iter().flat_map(|release| release.processes.values());
-        let is_held = plan.services.iter().any(|own| own.change.service == *name && own.change.is_held);
+        let is_held = request.only_has_variables()
+            || plan.services.iter().any(|own| own.change.service == *name && own.change.is_held);
         // That of a managed service may be attached only until the run ends.
         let is_used = |resource: &&Resource| {
             let is_it = |(_, other): (&String, &Member)| other.database().is_some_and(|(_, own)| own.id == resource.id);

@@ -76,6 +76,8 @@ pub struct Cluster {
     pub deleted: BTreeMap<String, AppName>,
     /// The resources that a service has used in a revision.
     pub used: BTreeSet<ResourceId>,
+    /// The apps of the latest revision.
+    pub recorded: BTreeSet<AppId>,
 }
 
 impl Cluster {

@@ -162,6 +162,11 @@ fn home(name: &str, resolved: &Resolved, cluster: &Cluster) -> Result<Option<Ser
     if !names.is_empty() {
         own.add(Phase::Create, Step::Store(resolved.secrets.clone()), &format!("secrets {names:.200}"));
     }
+    let back = &resolved.rolled_back;
+    let names = Vec::from_iter(back.values.keys().chain(&back.removed).map(String::as_str)).join(" ");
+    if !names.is_empty() {
+        own.add(Phase::Finish, Step::Store(back.clone()), &format!("variables {names:.200}"));
+    }
     let missing = resolved.missing.join(", ");
     if cluster.preview().is_some() {
         own.change.notes.extend(
@@ -484,8 +489,7 @@ impl ServicePlan {
                 |code: &types::app::Release| inputs.member().is_some_and(|member| member.app.id == code.app_id);
             target.copy_of = code.map(|code| if is_own(code) { code.original_version() } else { BEFORE_FIRST });
         }
-        if inputs.project.reuses == Some(Reuse::Variables)
-            && inputs.project.promotes.is_none()
+        if inputs.project.only_has_variables()
             && target.order.as_ref().is_some_and(|order| target.meta.get(META_BUILD) != Some(&order.digest))
         {
             self.change.remind(

@@ -1,5 +1,6 @@
 //! The ways back: the order in which services stop, and their return to the state before a failed deployment.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -7,8 +8,9 @@ use alloc::vec::Vec;
 use stdx::IntoTree as _;
 use types::ProcessType;
 use types::compose::{ComposeProject, HOME, META_EXTERNAL, META_HOSTS};
-use types::project::Baseline;
+use types::project::{Baseline, RemovedSettings, Stage};
 
+use super::items::Item;
 use super::ports::Address;
 use super::schedule::{Phase, Plan, ServicePlan, Step};
 use super::sharing::written_volumes;
@@ -48,7 +50,48 @@ pub fn baseline(project: &ComposeProject, plan: &Plan, cluster: &Cluster) -> Vec
         return Vec::new();
     }
     let services = plan.services.iter().filter(|service| service.change.service != HOME);
-    services.filter_map(member).map(of_member).collect()
+    let mut all = Vec::from_iter(services.filter_map(member).map(of_member));
+    note_steps(&mut all, plan, cluster);
+    all
+}
+
+/// Add to a baseline what the switch of `plan` is about to change. Returns whether anything was new, which must be stored first.
+pub fn note_steps(baseline: &mut [Baseline], plan: &Plan, cluster: &Cluster) -> bool {
+    let mut has_grown = false;
+    for service in &plan.services {
+        let Some(app) = cluster.members.get(&service.change.service).map(|member| &member.app) else { continue };
+        let Some(before) = baseline.iter_mut().find(|before| before.app == app.id) else { continue };
+        let known = before.clone();
+        for (_, step) in service.steps.iter().filter(|(phase, _)| phase.stage() == Stage::Switching) {
+            let removed = &mut before.removed;
+            match step {
+                Step::Unset(Item::Task(name, task)) => drop(removed.tasks.insert(name.clone(), (**task).clone())),
+                Step::Unset(Item::Autoscale(kind, rule)) => _ = removed.autoscale.insert(kind.clone(), *rule),
+                Step::Unset(Item::HostTimeout(kind, seconds)) => {
+                    removed.host_timeouts_s.insert((kind.clone(), *seconds));
+                }
+                Step::Unset(Item::Idle(kind, idle_s)) => {
+                    removed.idle_s.insert(kind.clone(), *idle_s);
+                    // No request wakes it until it has that setting again.
+                    before.counts.extend(app.wake.get(kind).map(|wake| (kind.clone(), wake.count)));
+                    before.is_touched = true;
+                }
+                Step::Configure(_) | Step::Set(_) | Step::Unset(_) | Step::Publish(_) | Step::Unpublish(_) => {}
+                _ => before.is_touched = true,
+            }
+        }
+        has_grown |= *before != known;
+    }
+    has_grown
+}
+
+fn removed_items(removed: &RemovedSettings) -> Vec<Item> {
+    let mut items = Vec::new();
+    items.extend(removed.tasks.iter().map(|(name, task)| Item::Task(name.clone(), Box::new(task.clone()))));
+    items.extend(removed.autoscale.iter().map(|(kind, rule)| Item::Autoscale(kind.clone(), *rule)));
+    items.extend(removed.idle_s.iter().map(|(kind, idle_s)| Item::Idle(kind.clone(), *idle_s)));
+    items.extend(removed.host_timeouts_s.iter().map(|(kind, seconds)| Item::HostTimeout(kind.clone(), *seconds)));
+    items
 }
 
 fn of_member(member: &Member) -> Baseline {
@@ -64,6 +107,8 @@ fn of_member(member: &Member) -> Baseline {
         links: member.links.clone(),
         meta,
         addresses: Address::published(&member.app).iter().map(ToString::to_string).collect(),
+        is_touched: false,
+        removed: RemovedSettings::default(),
     }
 }
 
@@ -90,7 +135,7 @@ pub fn undo(baseline: &[Baseline], cluster: &Cluster) -> Plan {
         own.is_late = false;
         services.push(own);
     }
-    let is_starting = |before: &Baseline, member: &Member| before.was_on && !member.is_on();
+    let is_starting = |before: &Baseline, member: &Member| before.is_touched && before.was_on && !member.is_on();
     for (index, (before, (_, member))) in known.iter().enumerate() {
         // The order of the list rules out a cycle: stopped services start in that order, and the others follow in reverse.
         for (position, (other, (name, of_other))) in known.iter().enumerate() {
@@ -136,9 +181,8 @@ impl ServicePlan {
         for address in published.difference(&addresses) {
             self.add(Phase::Prepare, Step::Unpublish(*address), "");
         }
-        let is_switched = member.code().map(types::app::Release::original_version)
-            != before.release.as_ref().map(|(_, version)| *version);
-        let must_exit = !before.was_on || (is_switched && has_taken_over);
+        let is_switched = is_switched(before, member);
+        let must_exit = (before.is_touched && !before.was_on) || (is_switched && has_taken_over);
         if must_exit && (member.is_on() || member.has_jobs) {
             self.hands_over = true;
             self.stop(Phase::Handover, member);
@@ -173,7 +217,19 @@ impl ServicePlan {
         for address in addresses.difference(&published) {
             self.add(Phase::Publish, Step::Publish(*address), "");
         }
+        for item in removed_items(&before.removed) {
+            if member.items.iter().all(|other| other.key() != item.key()) {
+                self.add(Phase::Settle, Step::Set(item), "");
+            }
+        }
     }
+}
+
+/// Whether the deployment has given a service another release than it had.
+#[must_use]
+pub fn is_switched(before: &Baseline, member: &Member) -> bool {
+    let now = member.code().map(types::app::Release::original_version);
+    before.is_touched && now != before.release.as_ref().map(|(_, version)| *version)
 }
 
 /// The counts that the deployment has changed. Those that follow the load stay, unless the service was stopped.
@@ -183,5 +239,5 @@ fn counts_to_restore(before: &Baseline, member: &Member) -> Option<BTreeMap<Proc
         let follows_load = member.app.autoscale.contains_key(kind) || member.app.wake.contains_key(kind);
         member.counts.get(kind).unwrap_or(&0) != count && !(follows_load && member.is_on())
     });
-    if counts.is_empty() || member.exit_status().is_some() { None } else { Some(counts) }
+    if counts.is_empty() || !before.is_touched || member.exit_status().is_some() { None } else { Some(counts) }
 }

@@ -35,6 +35,8 @@ const BYTES_MAX: usize = 16 << 20;
 pub struct Secrets {
     /// Variables to set.
     pub values: Map,
+    /// Variables to remove.
+    pub removed: BTreeSet<String>,
     /// Variables to generate, each with its form and length.
     pub generated: BTreeMap<String, (SecretFormat, u32)>,
     /// The release's metadata, if it changes.
@@ -46,6 +48,8 @@ pub struct Secrets {
 pub(super) struct Resolved {
     pub(super) project: ComposeProject,
     pub(super) secrets: Secrets,
+    /// The change of a rollback, which waits until all services have gone back.
+    pub(super) rolled_back: Secrets,
     /// The variables that somebody must set.
     pub(super) missing: Vec<String>,
     /// The variables that each service uses.
@@ -183,19 +187,39 @@ pub(super) fn references(resolved: &Resolved, service: &str) -> String {
     Vec::from_iter(BTreeSet::from_iter(others.filter(|other| *other != service))).join(" ")
 }
 
+/// The variables of the project's own app after a rollback. One that had its default in the revision is unset again.
+pub(super) fn rolled_back(request: &ComposeProject, stored: &Map) -> Map {
+    let mut values = stored.clone();
+    for (name, variable) in request.variables.iter().filter(|(_, variable)| variable.generate.is_none()) {
+        match request.values.get(name) {
+            Some(value) => drop(values.insert(name.clone(), value.clone())),
+            None if variable.default.is_some() => drop(values.remove(name)),
+            None => {}
+        }
+    }
+    values
+}
+
 pub(super) fn resolve(project: &ComposeProject, cluster: &Cluster) -> Result<Resolved, ApiError> {
     if project.variables.len() > VARIABLES_MAX {
         return Err(ApiError::invalid("x-slipway.variables", &format!("has more than {VARIABLES_MAX} entries")));
     }
     let mut resolved = Resolved { project: project.clone(), ..Resolved::default() };
     let mut resolver = Resolver { project, cluster, values: Map::new(), bytes: 0 };
-    let stored = cluster.home().and_then(|home| home.release.as_ref()).map(|release| &release.env);
+    let home = cluster.home().and_then(|home| home.release.as_ref());
+    let mut stored = home.map(|release| release.env.clone()).unwrap_or_default();
+    if let Some(Reuse::Rollback(_)) = project.reuses {
+        let wanted = rolled_back(project, &stored);
+        let back = &mut resolved.rolled_back;
+        back.removed = stored.keys().filter(|name| !wanted.contains_key(*name)).cloned().collect();
+        back.values.clone_from(&wanted);
+        back.values.retain(|name, value| stored.get(name) != Some(value));
+        stored = wanted;
+    }
     for (name, variable) in &project.variables {
         check(name, variable, project)?;
-        let known = stored.and_then(|stored| stored.get(name));
-        let is_given =
-            !variable.command.is_empty() || (variable.stored && matches!(project.reuses, Some(Reuse::Rollback(_))));
-        let given = if is_given { project.values.get(name) } else { None };
+        let known = stored.get(name);
+        let given = if variable.command.is_empty() { None } else { project.values.get(name) };
         let (is_deferred, given) = (given.is_some_and(String::is_empty), given.filter(|value| !value.is_empty()));
         resolved
             .secrets

@@ -10,7 +10,7 @@ use stdx::IntoTree as _;
 use types::condition::Condition;
 use types::{ApiError, AppId, Fault, HostId};
 
-use crate::records::cluster::leader;
+use crate::records::cluster::{hosts, leader};
 use crate::records::permissions;
 use crate::records::state::Controller;
 
@@ -44,6 +44,11 @@ fn of_apps(controller: &Controller, is_included: impl Fn(&AppId) -> bool) -> Res
 /// Healthy when the store answers.
 pub(crate) fn health(controller: &Controller) -> Result<Status, ApiError> {
     let leader = LEADERS.get(&controller.store, &[leader::LEADER])?.map(|row| row.value.job);
+    let mut capabilities = Vec::from(Capability::ALL);
+    // An earlier controller may get the next request, or lead its run.
+    if hosts::controller_before(controller, types::host::REVISIONS_FORMAT)?.is_some() {
+        capabilities.retain(|one| *one != Capability::ProjectRevisions);
+    }
     Ok(Status {
         data: StatusDetail {
             store_format: types::host::STORE_FORMAT,
@@ -54,7 +59,7 @@ pub(crate) fn health(controller: &Controller) -> Result<Status, ApiError> {
             https_port: controller.https_port,
             ssh_port: controller.ssh_port,
             leader,
-            capabilities: Capability::ALL.map(|one| one.name().to_owned()).into(),
+            capabilities: capabilities.iter().map(|one| one.name().to_owned()).collect(),
         },
     })
 }

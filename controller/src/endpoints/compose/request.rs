@@ -42,7 +42,10 @@ impl Request {
         let name = call.param(0);
         let members = observe::cluster(controller, name, None)?;
         check::role(call, &members, Role::AppDeploy)?;
-        let stored = asked.reuses.map(|how| stored::request(controller, (name, &members), how)).transpose()?;
+        let stored = asked
+            .reuses
+            .map(|how| stored::request(controller, (name, &members), (how, asked.promotes.is_some())))
+            .transpose()?;
         let asked = match stored {
             Some(stored) => {
                 &ComposeProject { expects: asked.expects.clone(), promotes: asked.promotes.clone(), ..stored }
@@ -66,7 +69,12 @@ impl Request {
         }
         for id in project.services.values().flat_map(|service| &service.release) {
             let release = controller.release(id.as_str())?.value;
-            if !permissions::may_by_id(controller, &author.by().grant, Role::AppRead, Some(&release.app_id))? {
+            let grant = &author.by().grant;
+            let may_read = match projects::deleted_service(&controller.store, &release.app_id)? {
+                Some((_, app)) => grant.allows(Role::AppRead, &app),
+                None => permissions::may_by_id(controller, grant, Role::AppRead, Some(&release.app_id))?,
+            };
+            if !may_read {
                 return Err(ApiError::not_found("release", id.as_str()));
             }
         }

@@ -2,21 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use api::objects::RELEASES;
+use api::controller::{ComposeRun, ComposeWork};
+use api::objects::{COMPOSE_RUNS, RELEASES};
 use controller_core::compose::{self, Cluster};
 use types::compose::ComposeProject;
-use types::project::{REVISIONS_MAX, Reuse, Revision};
+use types::project::{REVISIONS_MAX, Reuse, Revision, deployed_in};
 use types::{ApiError, Code, Fault};
 
-use crate::records::projects;
 use crate::records::state::Controller;
+use crate::records::{inputs, projects};
 
 pub(super) fn request(
     controller: &Controller,
     (name, cluster): (&str, &Cluster),
-    how: Reuse,
+    (how, is_promotion): (Reuse, bool),
 ) -> Result<ComposeProject, ApiError> {
     let store = &controller.store;
+    if how == Reuse::Variables {
+        need_latest_file(controller, name)?;
+    }
     let Some(record) = projects::of(store, name, cluster)? else {
         let error = Fault::NoReleaseBefore.error(format!("project {name:.100} has no revision"));
         return Err(error.hint("each deployment of the project records one"));
@@ -27,7 +31,8 @@ pub(super) fn request(
         error.hint(format!("`slipway project releases --project-name {name}` lists the last {REVISIONS_MAX}"))
     })?;
     let mut file = file(controller, name, number)?;
-    let revision = with_held(controller, (name, cluster), how, (revision, &mut file))?;
+    let revision =
+        if is_promotion { revision } else { with_held(controller, (name, cluster), how, (revision, &mut file))? };
     let mut deleted = BTreeMap::new();
     if let Reuse::Rollback(_) = how {
         for service in revision.services.values() {
@@ -44,6 +49,19 @@ pub(super) fn request(
         }
     }
     Ok(request)
+}
+
+/// Refuse while a run applies another file. Some services have its code, which must not get the settings of the latest revision.
+fn need_latest_file(controller: &Controller, name: &str) -> Result<(), ApiError> {
+    let run = COMPOSE_RUNS.get(&controller.store, &[name])?.map(|row| row.value);
+    if let Some(ComposeRun { work: ComposeWork::Up(up), ended_ms: None, .. }) = run
+        && !inputs::get::<ComposeProject>(controller, &up.input, 0)
+            .is_ok_and(|own| own.reuses == Some(Reuse::Variables))
+    {
+        let error = Fault::DeploymentUnderWay.error(format!("project {name} is being deployed"));
+        return Err(error.hint("try again when `slipway project ps` shows the result"));
+    }
+    Ok(())
 }
 
 fn file(controller: &Controller, name: &str, number: u64) -> Result<ComposeProject, ApiError> {
@@ -74,10 +92,7 @@ fn with_held(
     }
     let all = projects::revisions(&controller.store, name)?;
     for (service, app, version) in held {
-        let has_it = |earlier: &&Revision| {
-            earlier.services.values().any(|one| one.app == app && one.version == version && one.held_at.is_none())
-        };
-        if let Some(earlier) = all.iter().find(has_it) {
+        if let Some(earlier) = deployed_in(&all, &app, version) {
             compose::keep_held(&service, (&mut revision, own), (earlier, &file(controller, name, earlier.number)?));
         }
     }

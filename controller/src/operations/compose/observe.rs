@@ -174,6 +174,8 @@ pub(crate) fn cluster(
             note_trash(store, name, project, &mut cluster)?;
         }
         cluster.used = projects::of(store, name, &cluster)?.map(|record| record.resources).unwrap_or_default();
+        let latest = projects::latest(store, name, &cluster)?.unwrap_or_default();
+        cluster.recorded = latest.services.into_values().map(|service| service.app).collect();
         items::observe(controller, name, project, &mut cluster)?;
     }
     Ok(cluster)

@@ -1,7 +1,7 @@
 //! The errors with which `up` ends, and the lines that say what runs after them.
 
 use api::controller::ComposeUp;
-use controller_core::compose::{Cluster, Member};
+use controller_core::compose::{self, Cluster, Member};
 use types::app::Deployment;
 use types::compose::ComposeService;
 use types::project::Revision;
@@ -50,12 +50,8 @@ pub(super) fn with_state(
     latest: Option<&Revision>,
 ) -> ApiError {
     let is_switched = |member: &Member| {
-        let now = member.code().map(types::app::Release::original_version);
-        match up.baseline.iter().find(|before| before.app == member.app.id) {
-            _ if member.database().is_some() => false,
-            Some(before) => member.jobs() > 0 && now != before.release.as_ref().map(|(_, version)| *version),
-            None => false,
-        }
+        let before = up.baseline.iter().find(|before| before.app == member.app.id);
+        member.database().is_none() && member.jobs() > 0 && before.is_some_and(|one| compose::is_switched(one, member))
     };
     let previous =
         latest.map_or_else(|| "what they ran before".to_owned(), |latest| format!("revision {}", latest.number));

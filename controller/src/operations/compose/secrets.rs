@@ -46,6 +46,7 @@ pub(super) fn store(controller: &Controller, caller: &Caller, home: &App, secret
             commit.map_or_else(|| "secrets of the project".to_owned(), |commit| format!("deploy {commit:.7}"));
         let mut next = next_release::copy(&app, current.as_ref(), &description);
         next.env.extend(secrets.values.clone());
+        next.env.retain(|name, _| !secrets.removed.contains(name));
         for (name, (format, length)) in &secrets.generated {
             next.env.entry(name.clone()).or_insert_with(|| generate(*format, *length));
         }

@@ -114,6 +114,9 @@ impl Run<'_, '_> {
             (Stage::Building | Stage::Switching, Stage::Finishing) => return self.commit(&plan, &cluster),
             _ => {}
         }
+        if self.up.stage == Stage::Switching && compose::note_steps(&mut self.up.baseline, &plan, &cluster) {
+            return Ok(self.progress.go_on());
+        }
         match next {
             Next::Take(service, step) => self.take(&cluster, service, step)?,
             Next::Images(services) => {

@@ -62,11 +62,7 @@ pub(crate) fn need_visitors(controller: &Controller, feature: &str) -> Result<()
         OBSERVERS
             .select(store, |row| (row.value.store_format < VISITORS_FORMAT).then(|| format!("router {}", row.id)))?,
     );
-    for job in CONTROLLER_FORMATS.select(store, |row| (row.value < VISITORS_FORMAT).then_some(row.id))? {
-        if controller.view.all(store)?.iter().any(|running| running.id.as_str() == job) {
-            earlier.push(format!("controller {job}"));
-        }
-    }
+    earlier.extend(controller_before(controller, VISITORS_FORMAT)?.map(|job| format!("controller {job}")));
     match earlier.first() {
         Some(part) => {
             let error = Fault::VersionsDiffer.error(format!("{part} has a version that would ignore {feature}"));
@@ -76,6 +72,16 @@ pub(crate) fn need_visitors(controller: &Controller, feature: &str) -> Result<()
         }
         None => Ok(()),
     }
+}
+
+/// The job of a running controller that does not read `format`.
+pub(crate) fn controller_before(controller: &Controller, format: u32) -> Result<Option<String>, ApiError> {
+    for job in CONTROLLER_FORMATS.select(&controller.store, |row| (row.value < format).then_some(row.id))? {
+        if controller.view.all(&controller.store)?.iter().any(|running| running.id.as_str() == job) {
+            return Ok(Some(job));
+        }
+    }
+    Ok(None)
 }
 
 fn need(

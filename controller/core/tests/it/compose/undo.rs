@@ -138,3 +138,31 @@ fn a_move_to_an_empty_volume_needs_consent() {
     world.converge(&anonymous("db"));
     assert!(refusal(&world, &anonymous("postgres")).contains("give service postgres `x-slipway: {app: shop-db}`"));
 }
+
+#[test]
+fn a_new_volume_at_another_path_needs_consent_too() {
+    let mut world = World::default();
+    world.converge(&with_mounts(&[("db", json!({ "source": "old" }))]));
+    let moved = |source: &str| {
+        let mut project = with_mounts(&[("db", json!({ "source": source }))]);
+        project.services.get_mut("db").unwrap().volumes[0].path = "/var/data".into();
+        check_consent(&project, &plan(NAME, &project, &world.cluster).unwrap())
+    };
+    assert!(moved("new").unwrap_err().message.contains("leave its data in the volume old"));
+    assert_eq!(moved("old"), Ok(()));
+}
+
+#[test]
+fn undo_leaves_a_service_that_the_deployment_has_not_touched() {
+    let file = |colour: &str| project(&json!({ "a": {}, "b": { "environment": { "COLOUR": colour } } }));
+    let mut world = World::default();
+    world.converge(&file("red"));
+    world.broken.insert("b".to_owned());
+    assert_eq!(world.run(&file("blue"), &mut Rng::new(0), 100), End::Failed);
+    let scaled = world.cluster.members.get_mut("a").unwrap();
+    scaled.counts.values_mut().for_each(|count| *count = 5);
+    scaled.release.as_mut().unwrap().version += 100;
+    let before = world.running();
+    world.undo(&file("blue"), &mut Rng::new(0));
+    assert_eq!(world.running(), before);
+}
