@@ -131,11 +131,20 @@ fn bind(source: &Path, ownership: Ownership, ids: &Ids<'_>) -> Result<OwnedFd, C
     let mount = sys::open_tree(nix::fcntl::AT_FDCWD, &name, Recursion::One).map_err(fail)?;
     // The copy of a shared mount is its peer, and systemd shares every mount: the container's mounts would appear on the host.
     sys::mount_private(mount.as_fd()).map_err(step("make a mount private"))?;
-    if let (Ownership::Mapped, Some(user)) = (ownership, ids.user) {
-        sys::mount_idmap(mount.as_fd(), user, Recursion::One)
-            .map_err(|error| CreateError::IdmapUnsupported { path: source.to_owned(), source: error })?;
+    if let (Ownership::Mapped, Some(user)) = (ownership, ids.user)
+        && let Err(error) = sys::mount_idmap(mount.as_fd(), user, Recursion::One)
+        && !is_public_program(source)
+    {
+        return Err(CreateError::IdmapUnsupported { path: source.to_owned(), source: error });
     }
     Ok(mount)
+}
+
+/// Whether everybody may run a file, so that its owner does not matter. `/usr` may be on a file system without idmapped mounts.
+fn is_public_program(path: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt as _;
+    const OTHERS_RUN: u32 = libc::S_IROTH | libc::S_IXOTH;
+    std::fs::metadata(path).is_ok_and(|file| file.is_file() && file.mode() & OTHERS_RUN == OTHERS_RUN)
 }
 
 /// Upper and work directory of an overlay, ready for use.
