@@ -61,10 +61,14 @@ impl JobGuard<'_> {
         )?)
     }
 
-    /// The error for a job that ended, with the reason from its host.
+    /// The reason for which the job is down, from its host.
+    fn reason(&self) -> Option<String> {
+        clock::wait_for(REASON_TIMEOUT, || self.poll().ok().filter(|job| job.state == "down")?.reason)
+    }
+
+    /// The error for a job that ended.
     fn exit_error(&self, status: u32) -> ApiError {
-        let reason = clock::wait_for(REASON_TIMEOUT, || self.poll().ok().filter(|job| job.state == "down")?.reason);
-        let reason = reason.unwrap_or_else(|| format!("it ended with status {status}"));
+        let reason = self.reason().unwrap_or_else(|| format!("it ended with status {status}"));
         ApiError::new(Code::BuildFailed, format!("the {} did not finish: {reason}", self.name))
     }
 }
@@ -169,6 +173,8 @@ impl<'a> AttachedJob<'a> {
         match &frame {
             Frame::Error(reason) if reason.contains("disk_full") => return Err(disk_full(name)),
             Frame::Error(reason) => {
+                // The host may have forgotten a job that failed at once, and then says only that.
+                let reason = self.job.reason().unwrap_or_else(|| reason.clone());
                 return Err(ApiError::new(Code::StartFailed, format!("the {name} could not be started: {reason}")));
             }
             Frame::Bytes(Stream::Stderr, text) => self.output.text(text),
