@@ -1,5 +1,6 @@
 //! Resources, such as databases, and the providers that provision them for apps.
 
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -64,13 +65,42 @@ impl Provider {
     }
 }
 
-/// A URL that has the login and the server of one in a resource's `old` variables, such as that of another database there, with the new login.
+/// The shortest password that no other text has by chance.
+const PASSWORD_BYTES_MIN: usize = 16;
+
+fn authority(url: &str) -> Option<&str> {
+    url.split_once("://")?.1.split(['/', '?']).next().filter(|authority| authority.contains('@'))
+}
+
+/// The user and the password in the URL of a server of the cluster.
+fn internal_login(url: &str) -> Option<(&str, &str)> {
+    let (login, server) = authority(url)?.rsplit_once('@')?;
+    login.split_once(':').filter(|(_, password)| server.contains(".internal:") && password.len() >= PASSWORD_BYTES_MIN)
+}
+
+/// A text that has a login of a resource's `old` variables, with the new login. That is a URL with the same login and server, such as
+/// that of another database there, or a connection string of any form with the password of a built-in datastore.
 #[must_use]
-pub fn with_new_login(old: &Map, new: &Map, url: &str) -> Option<String> {
-    fn authority(url: &str) -> Option<&str> {
-        url.split_once("://")?.1.split(['/', '?']).next().filter(|authority| authority.contains('@'))
+pub fn with_new_login(old: &Map, new: &Map, text: &str) -> Option<String> {
+    if let Some(own) = authority(text)
+        && let Some((source, _)) = old.iter().find(|(_, old)| authority(old) == Some(own))
+    {
+        return Some(text.replacen(own, authority(new.get(source)?)?, 1));
     }
-    let own = authority(url)?;
-    let (source, _) = old.iter().find(|(_, old)| authority(old) == Some(own))?;
-    Some(url.replacen(own, authority(new.get(source)?)?, 1))
+    let logins = |(name, url)| internal_login(String::as_str(url)).zip(internal_login(new.get(name)?));
+    let ((old_user, old_password), (user, password)) =
+        old.iter().filter_map(logins).find(|((_, password), _)| text.contains(password))?;
+    let text = text.replace(&format!("{old_user}:{old_password}"), &format!("{user}:{password}"));
+    let mut result = String::new();
+    for pair in text.replace(old_password, password).split_inclusive(['?', '&', ';', ' ']) {
+        let (key, rest) = pair.split_once('=').unwrap_or((pair, ""));
+        let is_user = ["user", "username", "id", "uid"].contains(&key.to_ascii_lowercase().as_str());
+        match rest.strip_prefix(old_user) {
+            Some(end @ ("" | "&" | ";" | " ")) if is_user && !old_user.is_empty() => {
+                result.extend([key, "=", user, end])
+            }
+            _ => result.push_str(pair),
+        }
+    }
+    Some(result)
 }

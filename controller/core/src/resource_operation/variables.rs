@@ -105,6 +105,23 @@ mod tests {
     }
 
     #[test]
+    fn replace_follows_the_password_of_a_datastore_in_any_form() {
+        let env = |user: &str, password: &str| {
+            let url = format!("postgres://{user}:{password}@leader.pg.internal:5432/app");
+            let forms = [
+                format!("postgres://{user}:{password}@db:5432/u1"),
+                format!("jdbc:postgresql://db/app?user={user}&password={password}"),
+                format!("Host=db;User ID={user};Password={password};Database=u1"),
+                format!("host=db password={password} user={user}"),
+                format!("{user}:{password}@tcp(db:3306)/app"),
+            ];
+            (map(&[("URL", &url)]), Map::from_iter(('A'..).map(String::from).zip(forms)))
+        };
+        let ((old, before), (new, after)) = (env("u1", "0123456789abcdef"), env("u2", "fedcba9876543210"));
+        assert_eq!(Edit::Replace { old: &old, new: &new }.apply(&before), after);
+    }
+
+    #[test]
     fn replace_without_the_old_values_matches_names() {
         let new = map(&[("URL", "new")]);
         let after = Edit::Replace { old: &new, new: &new }.apply(&map(&[("OTHER", "1"), ("URL", "old")]));
