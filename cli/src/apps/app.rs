@@ -283,7 +283,9 @@ pub(crate) fn show(context: &Context) -> Result<()> {
         None => term::out("Release  none yet"),
     }
     let up = jobs.iter().filter(|job| job.state == "up").count();
-    term::out(&format!("Jobs     {up} up of {}", jobs.len()));
+    if !jobs.is_empty() || types::compose::home_of(&app).is_none() {
+        term::out(&format!("Jobs     {up} up of {}", jobs.len()));
+    }
     if let Some(kept) = kept {
         term::out(&format!("Keeps    {}", crate::releases::history::numbers(&kept)));
     }

@@ -17,11 +17,11 @@ use anyhow::{Context as _, Result};
 use api::controller as endpoints;
 use clap::{Args, Subcommand};
 use compose::client::{Deployment, Flags, Request};
-use compose::{Disk, Project};
+use compose::{Disk, PRODUCTION, Project};
 use rpc::CallError;
 use stdx::IntoTree as _;
 use types::ApiError;
-use types::compose::ComposeAction;
+use types::compose::{ComposeAction, META_ENVIRONMENT};
 
 use self::stored::follower;
 use self::supplier::Terminal;
@@ -39,7 +39,7 @@ pub(crate) struct Compose {
     verb: Option<Verb>,
 }
 
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 struct Files {
     /// Compose file; repeat to merge several. Default: the nearest compose.yaml and its override file
     #[arg(short, long, global = true, value_name = "FILE")]
@@ -300,6 +300,26 @@ impl Files {
         })
     }
 
+    /// A project that was deployed as the environment production keeps that environment's file.
+    fn load_as_deployed(&self, context: &Context) -> Result<Project> {
+        let plain = self.load()?;
+        if self.environment.is_some() || !self.file.is_empty() {
+            return Ok(plain);
+        }
+        let production = Files { environment: Some(PRODUCTION.to_owned()), ..self.clone() }.load();
+        let Some(production) = production.ok().filter(|project| project.files.len() > 1) else { return Ok(plain) };
+        let controller = context.controller()?;
+        let services = controller.call(&endpoints::COMPOSE, &[&plain.name], &()).map_err(explain)?;
+        for service in services.iter().filter(|service| service.desired > 0) {
+            let app = controller.call(&endpoints::APP, &[service.app.as_str()], &())?;
+            if app.meta.get(META_ENVIRONMENT).is_some_and(|environment| environment == PRODUCTION) {
+                term::note(&format!("project {} is the environment production, so its file applies", plain.name));
+                return Ok(production);
+            }
+        }
+        Ok(plain)
+    }
+
     /// The file that a command writes.
     fn output(&self) -> &Path {
         self.file.first().map_or(Path::new("compose.yaml"), PathBuf::as_path)
@@ -348,7 +368,7 @@ fn promote(context: &Context, mut files: Files, flags: Promote) -> Result<Exit> 
         .skip_while(|name| **name != from)
         .nth(1)
         .cloned()
-        .or((!order.contains(&from)).then(|| "production".to_owned()));
+        .or((!order.contains(&from)).then(|| PRODUCTION.to_owned()));
     let to = flags.to.or(next).filter(|to| *to != from);
     files.environment =
         Some(to.ok_or_else(|| invalid(format!("no environment follows {from}")).hint("name one with --to"))?);
@@ -357,7 +377,7 @@ fn promote(context: &Context, mut files: Files, flags: Promote) -> Result<Exit> 
 
 /// `promotes` is the project whose code the services get.
 fn up(context: &Context, files: &Files, flags: &Up, promotes: Option<String>) -> Result<Exit> {
-    let project = &files.load()?;
+    let project = &files.load_as_deployed(context)?;
     let mut request = request(project, flags)?;
     let supplier = &Terminal { context, controller: context.controller()?, project };
     let (name, review) = (project.name.as_str(), &flags.review);

@@ -19,6 +19,7 @@ use types::job::Resources;
 use types::process::quoted;
 use types::{ApiError, Fault, ProcessType};
 
+use crate::apps::compose::members;
 use crate::data::volume;
 use crate::jobs::limit;
 use crate::releases::images;
@@ -83,6 +84,7 @@ pub(crate) fn run(context: &Context, args: &Run) -> Result<ExitCode> {
     let artifacts = match &args.image {
         Some(name) => vec![image_artifact(context, &controller, name)?],
         None => {
+            members::need_service(&controller, &app)?;
             let release = context.deployed(&controller, &app)?;
             if let Some(note) = unmounted(&release).filter(|_| args.volumes.is_empty()) {
                 term::note(&note);

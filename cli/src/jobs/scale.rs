@@ -13,6 +13,7 @@ use types::app::{App, ProcessSpec, Release};
 use types::rollout::{WARMUP_SECS, WhenBusy};
 use types::{ApiError, Fault, JobId, ProcessType, ReleaseId};
 
+use crate::apps::compose::members;
 use crate::jobs::limit;
 use crate::jobs::ps::job_name;
 use crate::releases::deployments::{self, DeployOptions};
@@ -67,6 +68,7 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
     if args.counts.is_empty() {
         return show_scale(context, &controller, &app, &release);
     }
+    members::need_service(&controller, &app)?;
     let wanted = args.counts.iter().map(|pair| parse_count(pair)).collect::<Result<BTreeMap<_, _>, _>>()?;
     // A first deployment in progress takes queued counts, as any other does.
     if release.artifacts.is_empty() && !(args.queue && deployments::is_busy(&controller, &app)?) {

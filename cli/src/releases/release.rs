@@ -236,12 +236,7 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
     }
     end(context, &controller, &app, &deployed, deployment, &options, start)?;
     hold::note_rollback(&controller, &app);
-    if let Some(project) = app.meta.get(types::compose::META_PROJECT)
-        && !app.meta.contains_key(types::compose::META_EXTERNAL)
-        && target.original_version() < current.original_version()
-    {
-        term::note(&format!("deployments of project {project} hold this service until its files or settings change"));
-    }
+    revisions::note_service_rollback(&controller, &app);
     Ok(())
 }
 

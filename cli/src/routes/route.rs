@@ -13,6 +13,7 @@ use types::app::App;
 use types::audience::Admission;
 use types::route::{Certificate, Route, RouteKind};
 
+use crate::apps::compose::members;
 use crate::support::context::{Context, PublicAddress, named, route_url};
 use crate::support::input;
 use crate::support::term::{self, Format};
@@ -180,6 +181,9 @@ pub(crate) fn routes(context: &Context, args: Routes) -> Result<()> {
         }
         Verb::Add { route, mut settings } => {
             let new = parse(&route)?;
+            if settings.service.is_none() && settings.policy.is_empty() {
+                members::need_service(&controller, &app)?;
+            }
             if new.path.contains('*') {
                 term::note("the * in this path is not a wildcard: a route matches every path that starts with its own");
             }

@@ -57,7 +57,7 @@ pub use items::Item;
 pub use managed::NewDatabase;
 pub use names::{app_name, home_name, is_member, membership};
 pub use ports::Address;
-pub use preview::{confine, copied_meta, scrub_variables};
+pub use preview::{confine, copied_meta, follow_renames, scrub_variables};
 pub use revisions::{file_of, keep_held, reuse, revision};
 pub use schedule::{BuildOrder, Next, Phase, Plan, ServicePlan, Step};
 pub use sharing::mounted;

@@ -33,6 +33,7 @@ pub(crate) fn draft(
     if let Some(own) = &latest_file
         && request.only_has_variables()
     {
+        revision.services.retain(|name, _| own.services.contains_key(name));
         file.values.retain(|name, _| own.variables.contains_key(name));
         file = ComposeProject { values: file.values, ..own.clone() };
     }

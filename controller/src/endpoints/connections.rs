@@ -6,7 +6,7 @@ use api::controller::{
 };
 use api::objects::{APPS, CONNECTION_STATES, CONNECTIONS};
 use api::receiver;
-use appspec::next_release::META_COMMIT;
+use appspec::next_release::running_commit;
 use rpc_server::Service;
 use rpc_server::serve::Call;
 use types::access::{Grant, Principal, Role};
@@ -80,8 +80,7 @@ fn hold(
 ) -> Result<Option<Hold>, ApiError> {
     let coming = queue::of(controller, app)?.coming().or(app.release.as_ref()).cloned();
     let release = coming.map(|id| controller.release(id.as_str())).transpose()?;
-    let commit = release.and_then(|mut row| row.value.meta.remove(META_COMMIT));
-    Ok(record.hold(state, commit.as_deref()))
+    Ok(record.hold(state, release.as_ref().and_then(|row| running_commit(&row.value))))
 }
 
 fn pause(controller: &Controller, call: &Call) -> Result<Connection, ApiError> {

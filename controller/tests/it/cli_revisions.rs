@@ -4,11 +4,15 @@ use api::cell::{VOLUMES, volumes_of};
 use api::controller::APP;
 use types::access::Role;
 use types::cell::VolumeHome;
+use types::job::{DownReason, JobState};
 
 use crate::cli_compose::jobs;
+use crate::host::say;
 use crate::images::Gallery;
 use crate::world::cli::{Cli, has};
 use crate::world::{World, refusal};
+
+const LIMIT: std::time::Duration = std::time::Duration::from_secs(120);
 
 /// `api` has a release command, `web` depends on it, and `worker` on nothing.
 fn shop(colour: &str, changes: &[(&str, &str)]) -> String {
@@ -86,7 +90,8 @@ fn rollback_takes_all_services_back_and_keeps_generated_secrets() {
     assert_eq!(variable(world, "web", "COLOUR"), "red");
     has(&cli.ok("project rollback 2"), &["undeleted app shop-extra"]);
     assert_eq!(colours(world), ["blue"; 3]);
-    assert!(!cli.ok("project ps").contains("held"));
+    // `api` is at its release before the new variables.
+    assert_eq!(cli.ok("project ps").matches("held").count(), 1);
     has(&cli.fails("project rollback 9"), &["has no revision 9"]);
 }
 
@@ -151,6 +156,8 @@ fn new_variables_leave_the_file_of_a_held_service_as_it_is() {
     cli.ok("rollback --app shop-api");
     cli.ok("env set STRIPE=live --app shop");
     assert_eq!(["COLOUR", "STRIPE"].map(|name| variable(world, "api", name)), ["red", "live"]);
+    let plan = cli.ok("project up --dry-run");
+    assert!(plan.contains("held shop-api") && !plan.contains("slipway rollback v"), "{plan}");
     cli.write("compose.staging.yaml", "services: {}");
     cli.ok("project up --environment staging");
     cli.ok("promote --from shop-staging --to shop --yes");
@@ -247,6 +254,9 @@ fn the_usual_commands_act_on_all_services() {
     has(&cli.ok("ps --app shop"), &apps);
     has(&cli.ok("info --app shop"), &["revision r1", "shop-worker"]);
     assert_eq!(cli.ok("maintenance on --app shop").lines().filter(|line| line.ends_with(" on")).count(), 3);
+    for command in ["scale --app shop worker=0", "route add x.example --app shop", "run --app shop true"] {
+        has(&cli.fails(command), &["runs nothing", "--app: shop-api, shop-web, shop-worker"]);
+    }
     let before = apps.map(|app| jobs(world, app));
     cli.ok("restart --app shop");
     assert!(apps.iter().zip(before).all(|(app, before)| jobs(world, app) != before));
@@ -268,4 +278,70 @@ fn restored_project_has_its_revisions_and_no_pending_change() {
     has(&cli.ok("project rollback"), &["revision 3 runs"]);
     assert_eq!(colours(&new.world), ["red"; 3]);
     assert_eq!(variable(&new.world, "api", "SESSION"), variable(&old.world, "api", "SESSION"));
+}
+
+#[test]
+fn failed_deployment_renames_no_service() {
+    let cluster = cluster();
+    let cli = &cluster.world.cli_as(Role::AppAdmin, &[]);
+    let file = |name: &str, more: &str| format!("name: shop\nservices:\n  {name}: {{image: 'box:1', {more}}}\n");
+    up(cli, file("api", ""));
+    for failure in ["build: {dockerfile_inline: 'FROM nothing:1'}", "environment: {BEHAVE: crash}"] {
+        cli.write("compose.yaml", file("backend", &format!("x-slipway: {{app: shop-api}}, {failure}")));
+        has(&cli.fails("project up --remove-orphans"), &["was the service api"]);
+        assert_eq!(cli.json("project ps")[0]["service"], "api", "{failure}");
+    }
+}
+
+#[test]
+fn dropped_private_service_does_not_return_public() {
+    let cluster = cluster();
+    let cli = &cluster.world.cli_as(Role::AppAdmin, &[]);
+    let with_admin = shop("red", &[]) + "  admin: {image: 'box:1', ports: [8080]}\n";
+    up(cli, with_admin.clone());
+    cli.ok("route visitors allow=192.0.2.1 --app shop-admin");
+    up(cli, shop("red", &[]));
+    cli.write("compose.yaml", with_admin);
+    has(&cli.fails("project up"), &["service admin would admit everybody", "slipway undelete shop-admin"]);
+    cli.ok("undelete shop-admin");
+    cli.ok("project up");
+    has(&cli.ok("info --app shop-admin"), &["192.0.2.1"]);
+}
+
+#[test]
+fn production_keeps_its_file_without_the_flag() {
+    let cluster = cluster();
+    let cli = &cluster.world.cli_as(Role::AppAdmin, &[]);
+    cli.write("compose.yaml", shop("red", &[]));
+    cli.write("compose.production.yaml", "services: {web: {environment: {COLOUR: gold}}}");
+    cli.ok("project up");
+    assert_eq!(variable(&cluster.world, "web", "COLOUR"), "red");
+    cli.ok("project up --environment production");
+    cli.ok("project up --dry-run --exit-code");
+}
+
+#[test]
+fn variable_that_is_set_during_a_migration_fails_no_deployment() {
+    let cluster = cluster();
+    let world = &cluster.world;
+    let cli = &world.cli_as(Role::AppAdmin, &[]);
+    up(cli, shop("red", &[]));
+    let migration = || {
+        world.jobs("shop-api").into_iter().find(|job| job.state == "starting" && job.process_type.as_str() == "release")
+    };
+    std::thread::scope(|scope| {
+        let merge = scope.spawn(|| up(cli, shop("blue", &[("BEHAVE: up", "BEHAVE: never")])));
+        testkit::wait_until("the migration", LIMIT, migration);
+        let change = scope.spawn(|| cli.ok("env set STRIPE=live --app shop"));
+        testkit::wait_until("the variable", LIMIT, || {
+            cli.run("env get STRIPE --app shop").stdout.contains("live").then_some(())
+        });
+        testkit::wait_until("both commands", LIMIT, || {
+            if let Some(job) = migration() {
+                say(&world.store, job.id.as_str(), JobState::Down(DownReason::Exited { code: 0 }));
+            }
+            (merge.is_finished() && change.is_finished()).then_some(())
+        });
+    });
+    assert_eq!((colours(world), variable(world, "api", "STRIPE")), (["blue"; 3].map(String::from), "live".into()));
 }

@@ -81,7 +81,7 @@ impl Build {
             return Ok(None);
         }
         let release = controller.call(&endpoints::APP_RELEASE, &[app.id.as_str()], &())?;
-        let commit = builder::source_of(&release).map(|(commit, _)| commit).filter(|commit| refs::is_id(commit));
+        let commit = appspec::next_release::running_commit(&release).filter(|commit| refs::is_id(commit));
         Ok(commit.map(|commit| Since::Commit(commit.to_owned())))
     }
 
@@ -91,7 +91,7 @@ impl Build {
         let Some(baseline) = self.baseline.as_ref().filter(|_| context.app.release.is_some()) else { return Ok(None) };
         let (controller, id) = (&context.builder.controller, [context.app.id.as_str()]);
         let release = controller.call_query(&endpoints::APP_RELEASE, &id, &[("coming", "1")], &())?;
-        let running = builder::source_of(&release).map(|(commit, _)| commit);
+        let running = appspec::next_release::running_commit(&release);
         let builds = controller.call(&endpoints::BUILDS, &id, &())?;
         let held = forge::held_since(baseline, running, &builds, &context.user);
         Ok(held.filter(|commit| refs::is_id(commit)).map(str::to_owned))

@@ -22,6 +22,15 @@ use api::controller::NewRelease;
 /// The metadata key of a promoted release, for the id of the app whose repository has its commit.
 pub const META_PROMOTED_FROM: &str = "git.promoted-from";
 
+/// The commit whose code runs under a release.
+#[must_use]
+pub fn running_commit(release: &Release) -> Option<&str> {
+    if release.meta.contains_key(types::compose::META_REPLACED) {
+        return None;
+    }
+    release.meta.get(META_COMMIT).map(String::as_str)
+}
+
 /// The process type whose command runs once per release, and which has no jobs of its own.
 const COMMAND_TYPE: &str = "release";
 

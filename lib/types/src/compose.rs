@@ -89,6 +89,9 @@ pub const META_HOSTS: &str = "compose.hosts";
 /// The metadata key of an app with the last job that exited and was not replaced: its release and its exit status.
 pub const META_EXITED: &str = "compose.exited";
 
+/// The key of a release of a project's own app whose commit does not run, because local files were deployed after it.
+pub const META_REPLACED: &str = "compose.replaced";
+
 /// The entries of [`META_HOSTS`] in an app's metadata.
 pub fn hosts(meta: &Map) -> impl Iterator<Item = (&str, &str)> {
     meta.get(META_HOSTS).into_iter().flat_map(|text| text.split(' ')).filter_map(|entry| entry.split_once('='))

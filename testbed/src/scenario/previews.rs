@@ -159,13 +159,14 @@ impl Inventory {
         let rows = rows.into_iter().flat_map(|prefix| store(cluster).scan(prefix).map(Result::unwrap));
         let rows = rows.filter(|row| !HISTORY.iter().any(|prefix| row.key.starts_with(prefix)));
         let rows = Vec::from_iter(rows.map(|row| format!("{} {}", row.key, String::from_utf8_lossy(&row.value))));
-        // An artifact without a release is collected after an hour. A cleared condition and an ended run are remembered for a while.
+        // An artifact without a release is collected after an hour. A cleared condition and an ended run or operation are remembered for a while.
         let of_artifacts =
             ["objects/artifacts/", api::indexes::IMAGES.prefix(), api::indexes::ARTIFACTS_BY_APP.prefix()];
         let is_due = |row: &str| {
             of_artifacts.iter().any(|prefix| row.starts_with(prefix))
                 || row.contains(r#""cleared_ms":1"#)
                 || row.starts_with(api::objects::COMPOSE_RUNS.prefix()) && row.contains(r#""ended_ms":1"#)
+                || row.starts_with(api::objects::RESOURCE_OPERATIONS.prefix()) && row.contains(r#""phase":"complete""#)
         };
         let named = rows.iter().filter(|row| !is_due(row) && ids.iter().any(|id| row.contains(id)));
         let apps = now.apps.iter().filter(|id| !self.apps.contains(id)).map(|id| format!("app {id}"));

@@ -272,6 +272,8 @@ fn cluster_managed_database_stays_in_use_through_a_rename_an_undelete_and_a_roll
     write("db", 18, "");
     laptop.said("project up");
     let _ = laptop.sh("slipway pg psql --app shop-db -- -c 'create table t ()'").ok();
+    laptop.said("resource rotate postgres --app shop-db");
+    laptop.said("project up --dry-run --exit-code");
     write("db", 17, "");
     has(&refusal(), &["runs PostgreSQL 18, and the file has 17"]);
 
@@ -320,6 +322,21 @@ fn cluster_preview_ends_although_its_services_share_volumes() {
         let _ = app.git(&["push", "slipway", "--delete", branch]).ok();
         inventory.wait_until_restored(host, &ids);
     }
+
+    let database = |name: &str, more: &str| {
+        format!(
+            "{file}  {name}: {{image: 'box:1', command: httpd -f -p 80 -h /data, ports: [80], stop_grace_period: 0s, volumes: [/data]{more}}}\n"
+        )
+    };
+    let _ = app.git(&["checkout", "--quiet", "main"]).ok();
+    app.change(&[("compose.yaml", &database("db", ""))]);
+    app.deploy(&[]);
+    let _ = host.slipway(&["exec", "--app", "stack-db", "web", "--", "sh", "-c", "echo kept > /data/index.html"]).ok();
+    let renamed = database("store", ", x-slipway: {app: stack-db}");
+    let (_, preview) = push_branch(host, &app, "renamed", &[("compose.yaml", &renamed)]);
+    let services = host.controller().call(&api::controller::COMPOSE, &[&preview], &()).unwrap();
+    let store = services.iter().find(|one| one.service == "store").unwrap().app.as_str();
+    assert_eq!(host.slipway(&["exec", "--app", store, "web", "--", "cat", "/data/index.html"]).ok().trim(), "kept");
 }
 
 const SCRUBBED: &str = r#"

@@ -7,6 +7,7 @@ use types::app::App;
 use types::compose::{ComposeStatus, home_of};
 
 use crate::support::context::Context;
+use crate::support::failure::invalid;
 use crate::support::term;
 
 /// The services of the project whose own app this is. Empty for any other app.
@@ -24,4 +25,15 @@ pub(crate) fn describe(context: &Context, controller: &Client, app: &App) -> Res
     let revision = latest.map(|one| format!(", revision r{}: {} by {}", one.number, one.description, one.created_by));
     term::out(&format!("\nProject  {project}{}", revision.unwrap_or_default()));
     super::show::services(context, project, &of(controller, app)?)
+}
+
+/// Refuse a command that acts on one service, if it is given a project's own app.
+pub(crate) fn need_service(controller: &Client, app: &App) -> Result<()> {
+    let Some(project) = home_of(app) else { return Ok(()) };
+    let apps = Vec::from_iter(of(controller, app)?.into_iter().map(|service| service.app.to_string()));
+    if apps.is_empty() {
+        return Ok(());
+    }
+    let text = format!("{} is the own app of project {project}, and runs nothing", app.name);
+    Err(invalid(text).hint(format!("name one of its services with --app: {}", apps.join(", "))).into())
 }

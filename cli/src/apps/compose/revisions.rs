@@ -8,7 +8,7 @@ use appspec::next_release::META_COMMIT;
 use rpc::{CallError, Client};
 use types::Fault;
 use types::app::{App, Release};
-use types::compose::{ComposeAction, ComposePlan, ComposeProject, ComposeStatus, home_of};
+use types::compose::{ComposeAction, ComposePlan, ComposeProject, ComposeStatus, META_EXTERNAL, META_PROJECT, home_of};
 use types::project::{Reuse, Revision, rollback_target};
 
 use super::show;
@@ -127,6 +127,24 @@ pub(crate) fn rollback(context: &Context, project: &str, wanted: Option<&str>, d
         term::note("data is not rolled back; each service that went back is held until its files or settings change");
     }
     Ok(())
+}
+
+/// After the rollback of one service, say whether it is held, and whether it has earlier values of the project's variables.
+pub(crate) fn note_service_rollback(controller: &Client, app: &App) {
+    let Some(project) = app.meta.get(META_PROJECT).filter(|_| !app.meta.contains_key(META_EXTERNAL)) else { return };
+    // Only notes depend on these.
+    let services = controller.call(&endpoints::COMPOSE, &[project], &()).unwrap_or_default();
+    if services.iter().any(|service| service.app == app.name && service.is_held) {
+        term::note(&format!("deployments of project {project} hold this service until its files or settings change"));
+    }
+    let request = ComposeProject { reuses: Some(Reuse::Variables), ..ComposeProject::default() };
+    let plan = controller.call(&endpoints::COMPOSE_PLAN, &[project], &request).unwrap_or_default();
+    if let Some(own) = plan.services.iter().find(|own| own.app == app.name && own.action == ComposeAction::Deploy) {
+        term::note(&format!(
+            "warning: it differs from the project's present variables in: {}; `slipway env set` of the project's own app applies them",
+            own.changes.join(", ")
+        ));
+    }
 }
 
 /// Give the running services the new values of the variables `names` of a project's own app. Returns whether they have them.

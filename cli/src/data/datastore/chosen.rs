@@ -13,6 +13,7 @@ use types::datastore::Kind;
 use types::provider::{Provider, Resource};
 use types::{ApiError, Fault};
 
+use crate::apps::compose::members;
 use crate::data::resource::{self, path};
 use crate::jobs::{log, run};
 use crate::support::context::Context;
@@ -136,6 +137,7 @@ impl<'a> Chosen<'a> {
         let mut all = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?;
         all.retain(|one| one.provider == provider.id);
         if all.is_empty() {
+            members::need_service(&controller, &app)?;
             let error =
                 ApiError { message: format!("{} has no {name}", app.name), ..ApiError::not_found("resource", name) };
             bail!(error.hint(format!("`slipway resource add {name}` creates one")));

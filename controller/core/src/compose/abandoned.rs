@@ -61,12 +61,12 @@ impl ServicePlan {
 }
 
 impl<'a> Inputs<'a> {
-    fn keep_app(self, service: &str, member: &Member) -> String {
+    pub(super) fn keep_app(self, service: &str, member: &Member) -> String {
         let app = for_all_environments(self.name, self.project, member.app.name.as_str());
         format!("to keep the data, give service {service} `x-slipway: {{app: {app}}}`")
     }
 
-    fn is_dropped(self, service: &str) -> bool {
+    pub(super) fn is_dropped(self, service: &str) -> bool {
         !self.project.services.contains_key(service) && !self.project.disabled.contains(service)
     }
 

@@ -51,6 +51,9 @@ pub(super) fn parts(old: &Release, new: &Release) -> Vec<String> {
 /// The parts in which the current release differs from `target` only because it was changed after the file was applied.
 pub(super) fn of(member: &Member, target: &Release) -> Vec<String> {
     let Some((current, applied)) = member.release.as_ref().zip(member.applied.as_ref()) else { return Vec::new() };
+    if member.rolled_back_to.is_some() {
+        return Vec::new();
+    }
     let of_file = parts(applied, target);
     let mut drift = parts(current, target);
     drift.retain(|part| !of_file.contains(part));

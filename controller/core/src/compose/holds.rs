@@ -1,12 +1,15 @@
 //! Keeps a service that was rolled back as it is, until the file changes what it was rolled back from.
 
 use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
 
 use types::ApiError;
-use types::app::Release;
+use types::app::{Map, Release};
 use types::compose::META_BUILD;
 
 use super::datastores::Databases;
+use super::managed::Login;
 use super::schedule::{Phase, Plan, ServicePlan, Step};
 use super::target::{Inputs, Target};
 use super::variables::{Resolved, has_reference};
@@ -54,17 +57,28 @@ impl ServicePlan {
         }
         let mut before = inputs.cluster.clone();
         let own = before.members.get_mut(inputs.service).expect("the service has an app");
-        own.release = Some(as_of_now(inputs, applied, current, wanted));
+        let now = as_of_now(inputs, applied, current, wanted);
+        // That release would bring back the earlier values of the project's variables.
+        let end = match &inputs.own().build {
+            _ if now.env == applied.env => {
+                format!("; `slipway rollback v{} --app {}` ends that", applied.version, self.change.app)
+            }
+            Some(_) if inputs.project.revision.is_empty() => "; `slipway project up --build` ends all holds".into(),
+            Some(_) => {
+                let home = inputs.cluster.home().map_or(inputs.name, |home| home.app.name.as_str());
+                format!("; `slipway rebuild --no-cache --app {home}` ends all holds")
+            }
+            None => String::new(),
+        };
+        own.release = Some(now);
         own.applied = None;
         self.change.is_held = true;
         let mut target = self.run(Inputs { cluster: &before, ..inputs }, context, earlier)?;
         if self.deploys() {
             return Ok(None);
         }
-        self.change.remind(format!(
-            "was rolled back, and keeps v{} until its files or settings change; `slipway rollback v{} --app {}` ends that",
-            current.version, applied.version, self.change.app
-        ));
+        self.change
+            .remind(format!("was rolled back, and keeps v{} until its files or settings change{end}", current.version));
         if let Some((_, spec)) = member.process() {
             target.spec = spec.clone();
         }
@@ -89,6 +103,16 @@ fn as_of_now(inputs: Inputs<'_>, applied: &Release, current: &Release, wanted: &
             && current.env.get(name).is_none_or(|value| value == new)
         {
             old.clone_from(new);
+        }
+    }
+    // A rotation has given the current release new credentials.
+    let logins = Vec::from_iter(inputs.member().iter().flat_map(|member| &member.resources).filter_map(Login::of));
+    let has_password = |env: &Map, login: &Login| env.values().any(|value| value.contains(&login.password));
+    for login in logins.iter().filter(|login| has_password(&current.env, login) && !has_password(&applied.env, login)) {
+        for (name, old) in &mut release.env {
+            if let Some(new) = wanted.env.get(name).filter(|new| new.contains(&login.password) || **new == login.user) {
+                old.clone_from(new);
+            }
         }
     }
     release

@@ -220,12 +220,12 @@ impl<'a> Inputs<'a> {
             all.ports.get_or_insert_with(|| [Port { port, proto: "tcp".into(), host_port: None, check }].into());
         }
         if !own.volumes.is_empty() {
+            self.refuse_sharing()?;
             let (mut mounts, mut container) = (ProcessSpec::default(), Container::default());
             volumes::add(self, None, (&mut mounts, &mut container), notes)?;
             if container != Container::default() {
-                let error =
-                    ApiError::invalid("volumes", "of a service with a builder must be whole, writable and its own");
-                return Err(error.hint("mount the volume in one service, or remove `builder` from its x-slipway"));
+                let error = ApiError::invalid("volumes", "of a service with a builder must be whole and writable");
+                return Err(error.hint("leave out `ro` and the subpath, or remove `builder` from its x-slipway"));
             }
             all.volumes.get_or_insert(mounts.volumes);
         }

@@ -15,7 +15,7 @@ use types::provider::Resource;
 
 use super::managed::Login;
 use super::ports::{self, META_PUBLISHED};
-use super::state::{META_MANAGED, META_VOLUMES};
+use super::state::{Cluster, META_MANAGED, META_VOLUMES};
 
 /// The project that a preview runs for a request. Everything that reaches or names something outside the preview is left out.
 ///
@@ -53,6 +53,16 @@ pub fn confine(project: &ComposeProject, preview: &Preview) -> (ComposeProject, 
         inherited_routes: BTreeMap::new(),
     };
     (confined, notes)
+}
+
+/// Give a service that `asked` has renamed the preview's app of its earlier name, which has the copy of its data.
+pub fn follow_renames((asked, parent): (&ComposeProject, &Cluster), confined: &mut ComposeProject, own: &Cluster) {
+    for (service, spec) in confined.services.iter_mut().filter(|(service, _)| !own.members.contains_key(*service)) {
+        let Some(app) = &asked.services[service].settings.app else { continue };
+        let dropped = parent.services().filter(|(name, _)| !asked.services.contains_key(*name));
+        let mut named = dropped.filter(|(_, member)| member.app.name == *app);
+        spec.settings.app = named.next().and_then(|(name, _)| Some(own.members.get(name)?.app.name.clone()));
+    }
 }
 
 fn confine_service(service: &mut ComposeService, preview: &Preview) -> Vec<&'static str> {

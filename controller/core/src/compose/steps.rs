@@ -10,7 +10,7 @@ use stdx::IntoTree as _;
 use types::app::Map;
 use types::compose::{
     Builder, ComposeAction, ComposeChange, ComposeProject, HOME, META_BUILD, META_ENVIRONMENT, META_EXTERNAL,
-    META_HOSTS,
+    META_HOSTS, META_REPLACED,
 };
 use types::project::Reuse;
 use types::{ApiError, AppName, Code};
@@ -192,8 +192,14 @@ fn home(name: &str, resolved: &Resolved, cluster: &Cluster) -> Result<Option<Ser
     member.into_iter().for_each(|member| own.unpublish(member, Phase::Prepare));
     own.classify();
     let recorded = member.and_then(|member| member.release.as_ref()).map(|release| &release.meta);
-    if !project.revision.is_empty() && recorded != Some(&project.revision) {
-        own.after_all = Some(Step::Store(Secrets { meta: Some(project.revision.clone()), ..Secrets::default() }));
+    let mut wanted = project.revision.clone();
+    // The commit stays for `rebuild`.
+    if let Some(meta) = recorded.filter(|meta| wanted.is_empty() && !meta.is_empty()) {
+        wanted.clone_from(meta);
+        wanted.insert(META_REPLACED.into(), "true".into());
+    }
+    if !wanted.is_empty() && recorded != Some(&wanted) && !project.only_has_variables() {
+        own.after_all = Some(Step::Store(Secrets { meta: Some(wanted), ..Secrets::default() }));
     }
     Ok(Some(own))
 }
@@ -260,7 +266,7 @@ impl ServicePlan {
         } else if member.stranger.is_some() {
             self.add(Phase::Create, Step::Adopt(meta), "joins the project");
         } else if let Some(old) = &member.renamed_from {
-            self.add(Phase::Create, Step::Adopt(meta), &format!("was the service {old}"));
+            self.add(Phase::Prepare, Step::Adopt(meta), &format!("was the service {old}"));
         }
         let mut settings = Settings::default();
         settings.set(&member.app, META_ENVIRONMENT, project.environment.clone());

@@ -7,17 +7,20 @@ use alloc::vec::Vec;
 
 use stdx::IntoTree as _;
 use types::ProcessType;
-use types::compose::{ComposeProject, HOME, META_EXTERNAL, META_HOSTS};
+use types::compose::{ComposeProject, HOME, META_EXTERNAL, META_HOSTS, META_SERVICE};
 use types::project::{Baseline, RemovedSettings, Stage};
 
 use super::items::Item;
 use super::ports::Address;
 use super::schedule::{Phase, Plan, ServicePlan, Step};
 use super::sharing::written_volumes;
-use super::state::{Cluster, META_COPY, META_DEPENDS_ON, META_MANAGED, Member, Settings, dependencies};
+use super::state::{Cluster, META_APP, META_COPY, META_DEPENDS_ON, META_MANAGED, Member, Settings, dependencies};
 
 /// The metadata that the steps of the switch change.
 const SWITCHED: [&str; 5] = [META_HOSTS, META_DEPENDS_ON, META_EXTERNAL, META_MANAGED, META_COPY];
+
+/// The metadata that a rename changes.
+const NAMES: [&str; 2] = [META_SERVICE, META_APP];
 
 /// The services in groups that stop one after another: each service before those that it depends on. Many files leave out
 /// `depends_on`, so services with data wait for all others where no dependency says otherwise.
@@ -76,7 +79,12 @@ pub fn note_steps(baseline: &mut [Baseline], plan: &Plan, cluster: &Cluster) -> 
                     before.counts.extend(app.wake.get(kind).map(|wake| (kind.clone(), wake.count)));
                     before.is_touched = true;
                 }
-                Step::Configure(_) | Step::Set(_) | Step::Unset(_) | Step::Publish(_) | Step::Unpublish(_) => {}
+                Step::Adopt(_)
+                | Step::Configure(_)
+                | Step::Set(_)
+                | Step::Unset(_)
+                | Step::Publish(_)
+                | Step::Unpublish(_) => {}
                 _ => before.is_touched = true,
             }
         }
@@ -96,7 +104,7 @@ fn removed_items(removed: &RemovedSettings) -> Vec<Item> {
 
 fn of_member(member: &Member) -> Baseline {
     let mut meta = member.app.meta.clone();
-    meta.retain(|key, _| SWITCHED.contains(&key.as_str()));
+    meta.retain(|key, _| SWITCHED.contains(&key.as_str()) || NAMES.contains(&key.as_str()));
     Baseline {
         app: member.app.id.clone(),
         release: member.code().map(|release| (release.id.clone(), release.original_version())),
@@ -132,6 +140,11 @@ pub fn undo(baseline: &[Baseline], cluster: &Cluster) -> Plan {
             let has_taken_over = baseline.iter().any(|other| other.was_on && !other.volumes.is_disjoint(&taken));
             own.go_back(cluster, before, member, has_taken_over);
         }
+        let mut names = Settings::default();
+        for key in NAMES {
+            names.set(&member.app, key, before.meta.get(key).cloned().unwrap_or_default());
+        }
+        own.configure(Phase::Settle, names, "");
         own.is_late = false;
         services.push(own);
     }

@@ -27,6 +27,19 @@ impl<'a> Inputs<'a> {
         holder.or(first.map(|(first, _)| first.as_str())).unwrap_or(self.service)
     }
 
+    /// Refuse the volume of another service, which only a container can mount.
+    pub(super) fn refuse_sharing(self) -> Result<(), ApiError> {
+        let mut places = self.own().volumes.iter().filter_map(|mount| self.volumes.place(mount));
+        let Some(place) = places.find(|place| self.owner(&place.volume) != self.service) else { return Ok(()) };
+        let owner = self.owner(&place.volume);
+        let text =
+            format!("of a service with a builder must be its own, and {} belongs to service {owner}", place.root);
+        Err(ApiError::invalid("volumes", &text).hint(match self.cluster.members.get(owner) {
+            Some(member) if self.is_dropped(owner) && self.member().is_none() => self.keep_app(self.service, member),
+            _ => "make it a process type of that service, or remove `builder` from its x-slipway".into(),
+        }))
+    }
+
     /// Whether a volume has no directory yet.
     pub(super) fn is_new(self, volume: &str) -> bool {
         let is_blank = |member: &Member| {

@@ -33,9 +33,13 @@ pub(crate) fn of(controller: &Controller, app: &App) -> Result<Queue, ApiError> 
 
 impl Queue {
     /// The deployment that is in the way of others.
+    pub(crate) fn next(&self) -> Option<&Deployment> {
+        self.active.as_ref().or(self.waiting.first().map(|(_, deployment)| deployment))
+    }
+
+    /// Its id.
     pub(crate) fn first(&self) -> Option<&str> {
-        let waiting = self.waiting.first().map(|(_, deployment)| deployment);
-        self.active.as_ref().or(waiting).map(|deployment| deployment.id.as_str())
+        self.next().map(|deployment| deployment.id.as_str())
     }
 
     pub(crate) fn active(&self) -> Option<&Deployment> {

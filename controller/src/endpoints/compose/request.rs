@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use api::controller::READS_EXTENSION;
 use api::objects::ARTIFACTS;
+use appspec::next_release::META_PROMOTED_FROM;
 use controller_core::compose::{self, Cluster, Member, Plan};
 use data_encoding::HEXLOWER;
 use rpc_server::serve::Call;
@@ -11,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use types::access::{Grant, Principal, Role};
 use types::app::{App, Release};
 use types::compose::{Builder, ComposeProject, META_BUILD, META_PROJECT, ServiceSettings};
-use types::{ApiError, ArtifactId, Code, Fault};
+use types::{ApiError, AppId, ArtifactId, Code, Fault};
 
 use super::{check, stored};
 use crate::changes::images;
@@ -56,7 +57,9 @@ impl Request {
         let (mut project, mut notes, author) = match group.zip(members.preview()) {
             Some((group, preview)) => {
                 sleep::need_awake(controller, group)?;
-                let (project, notes) = compose::confine(asked, preview);
+                let (mut project, notes) = compose::confine(asked, preview);
+                let parent = cluster_of(controller, Some(&preview.parent))?;
+                compose::follow_renames((asked, &parent), &mut project, &members);
                 (project, notes, within(call, group)?)
             }
             None => (localized(controller, (name, &members), asked)?, [].into(), call.clone()),
@@ -176,6 +179,10 @@ fn promote(
         }
         project.revision =
             projects::latest(&controller.store, source, &from)?.map(|latest| latest.commit).unwrap_or_default();
+        // `rebuild` finds the commit there.
+        if let Some(home) = from.home().filter(|_| !project.revision.is_empty()) {
+            project.revision.insert(META_PROMOTED_FROM.to_owned(), home.app.id.to_string());
+        }
     }
     for (service, spec) in &mut project.services {
         let target = own.members.get(service);
@@ -210,8 +217,13 @@ fn promote(
 
 /// The project that a preview takes code from. One of a fork or a bot takes none.
 fn models(controller: &Controller, group: &App) -> Result<Cluster, ApiError> {
-    let parent = group.trusting_parent().map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
-    let name = parent.as_ref().and_then(|row| types::compose::home_of(&row.value));
+    cluster_of(controller, group.trusting_parent())
+}
+
+/// The project whose own app this is.
+fn cluster_of(controller: &Controller, home: Option<&AppId>) -> Result<Cluster, ApiError> {
+    let home = home.map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
+    let name = home.as_ref().and_then(|row| types::compose::home_of(&row.value));
     name.map_or_else(|| Ok(Cluster::default()), |name| observe::cluster(controller, name, None))
 }
 

@@ -1,13 +1,13 @@
 //! Assesses the plan of a project.
 
-use controller_core::compose::{Address, Cluster, Item, Member, Plan, ServicePlan, Step};
+use controller_core::compose::{Address, Cluster, Item, Member, Plan, ServicePlan, Step, is_member};
 use controller_core::exposure::Guards;
 use controller_core::validate;
 use rpc_server::serve::Call;
 use types::ApiError;
 use types::app::App;
 use types::audience::{Admission, AudienceSettings};
-use types::compose::{ComposeAction, ComposeProject, RouteSettings};
+use types::compose::{ComposeAction, ComposeProject, META_PROJECT, RouteSettings};
 use types::route::{Route, RouteKind};
 
 use super::{Findings, data, exposure};
@@ -18,7 +18,7 @@ use crate::records::change::Caller;
 use crate::records::harms::Finding;
 use crate::records::jobs::template::service_name;
 use crate::records::state::Controller;
-use crate::records::{apps, audience, routes};
+use crate::records::{apps, audience, routes, trash};
 
 /// The private apps that a service links to, or whose data its previews fork.
 fn of_other_apps(controller: &Controller, call: &Call, cluster: &Cluster, service: &ServicePlan) -> Findings {
@@ -138,6 +138,9 @@ fn check_successor(
 ) -> Result<(), ApiError> {
     let stated = project.services.get(new).map(|own| own.settings.visitors.clone()).unwrap_or_default();
     let is_stated = AudienceSettings { login_role: None, ..stated.clone() } != AudienceSettings::default();
+    if !is_stated && !cluster.members.is_empty() {
+        check_deleted(controller, cluster, new)?;
+    }
     for change in plan.services.iter_mut().map(|service| &mut service.change) {
         if !matches!(change.action, ComposeAction::Remove | ComposeAction::Stop | ComposeAction::Orphan) {
             continue;
@@ -160,6 +163,19 @@ fn check_successor(
         }
     }
     Ok(())
+}
+
+/// A service that was dropped and comes back is a new app at the same address, without the guards that commands had set.
+fn check_deleted(controller: &Controller, cluster: &Cluster, new: &str) -> Result<(), ApiError> {
+    let project = cluster.members.values().find_map(|member| member.app.meta.get(META_PROJECT));
+    let was_it = |app: &App| project.and_then(|project| is_member(project, app)).is_some_and(|service| service == new);
+    let rows = trash::select(&controller.store, |record| record.app.as_ref().is_some_and(|one| was_it(&one.app)))?;
+    let latest = rows.into_iter().find_map(|row| Some(row.value.app?.app));
+    let Some(App { name, visitors, .. }) = latest.filter(|app| app.visitors.is_private()) else { return Ok(()) };
+    let text = format!("service {new} would admit everybody, while its app in the trash is private ({visitors})");
+    Err(types::Fault::Validation.error(text).hint(format!(
+        "`slipway undelete {name}` brings it back with its guards; or give {new} `x-slipway.visitors`, where `login: false` says that it is public"
+    )))
 }
 
 /// Take a service's steps on a copy of its guards. Returns the openings that lie outside its routes.

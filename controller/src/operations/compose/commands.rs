@@ -9,14 +9,17 @@ use crate::changes::deployments::{self, queue};
 use crate::records::change::{Caller, Change};
 use crate::records::state::Controller;
 
-/// The state of the release command of a deployment, if that pauses after it.
+/// The state of the release command of a deployment, if that pauses after it. One that has failed holds up the other services until its
+/// deployment has ended.
 pub(super) fn state(deployment: &Deployment) -> Command {
     let progress = &deployment.progress;
-    match &progress.command {
-        _ if progress.awaits.is_none() || deployment.status == DeploymentStatus::RollingBack => Command::None,
-        Some(command) if command.state != CommandState::Done => Command::Running,
-        Some(_) if progress.paused_by.is_some() => Command::Passed,
-        _ => Command::None,
+    let is_done = progress.command.as_ref().is_some_and(|command| command.state == CommandState::Done);
+    if progress.awaits.is_none() {
+        Command::None
+    } else if is_done && progress.paused_by.is_some() && deployment.status != DeploymentStatus::RollingBack {
+        Command::Passed
+    } else {
+        Command::Running
     }
 }
 
@@ -65,4 +68,22 @@ pub(super) fn abort(
         is_due
     })?;
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn failed_command_is_outstanding_until_its_deployment_ends() {
+        let deployment = json!({ "id": "d1", "app": "a1", "new_release": "r1", "status": "running", "strategy": "all-at-once", "deploy_timeout": 1 });
+        let mut deployment: Deployment = from_value(deployment).unwrap();
+        assert_eq!(state(&deployment), Command::None);
+        deployment.progress.awaits = Some("run".to_owned());
+        assert_eq!(state(&deployment), Command::Running);
+        deployment.status = DeploymentStatus::RollingBack;
+        assert_eq!(state(&deployment), Command::Running);
+    }
 }

@@ -29,7 +29,7 @@ pub(crate) fn is_busy(controller: &Controller, app: &App) -> Result<bool, ApiErr
 
 /// The state of the release command of an app's deployment, if that pauses for its project.
 pub(super) fn command(controller: &Controller, app: &App) -> Result<Command, ApiError> {
-    Ok(queue::of(controller, app)?.active().map_or(Command::None, commands::state))
+    Ok(queue::of(controller, app)?.next().map_or(Command::None, commands::state))
 }
 
 /// Whether a job of the app's service is on a host and has not exited.
@@ -116,8 +116,9 @@ pub(crate) fn cluster(
     // Before everything else: an app that is not busy then has the result of its last deployment.
     let mut apps = Vec::new();
     for (index, (service, app)) in found.into_iter().enumerate() {
-        let is_busy = is_busy(controller, &app)?;
-        let command = if is_busy { command(controller, &app)? } else { Command::None };
+        // In this order, an app whose deployment ends in between is not busy without its command.
+        let command = command(controller, &app)?;
+        let is_busy = command != Command::None || is_busy(controller, &app)?;
         apps.push((service, (is_busy, command), app.id, index >= count));
     }
     let mut volumes = Vec::new();
@@ -255,7 +256,7 @@ pub(super) fn member(controller: &Controller, app: App, is_opened: bool) -> Resu
     Ok(member)
 }
 
-/// The release before `applied` that an app has gone back to since that ran. A later change of its settings keeps that code.
+/// The release other than `applied` that an app has gone back to since that ran. A later change of its settings keeps that code.
 fn rolled_back_to(controller: &Controller, member: &Member, applied: &Release) -> Result<Option<u64>, ApiError> {
     let applied_version = applied.original_version();
     let number = |release: &Release| match release.original_version() {
@@ -263,7 +264,9 @@ fn rolled_back_to(controller: &Controller, member: &Member, applied: &Release) -
         compose::BEFORE_FIRST => Some(release.version),
         version => Some(version),
     };
-    if let Some(release) = member.release.as_ref().filter(|release| release.original_version() <= applied_version) {
+    // A revision may have code that the files have left for earlier code since.
+    let is_rollback = |release: &Release| release.copy_of.is_some() || release.version <= applied_version;
+    if let Some(release) = member.release.as_ref().filter(|release| is_rollback(release)) {
         return Ok(number(release));
     }
     let all = deployments::of_app(controller, &member.app)?;
@@ -272,7 +275,7 @@ fn rolled_back_to(controller: &Controller, member: &Member, applied: &Release) -
     }
     for deployment in all.iter().filter(|one| one.took_effect()).take_while(|one| one.new_release != applied.id) {
         let release = RELEASES.get(&controller.store, &[deployment.new_release.as_str()])?;
-        if let Some(row) = release.filter(|row| row.value.original_version() <= applied_version) {
+        if let Some(row) = release.filter(|row| is_rollback(&row.value)) {
             return Ok(number(&row.value));
         }
     }

@@ -4,7 +4,7 @@ use appspec::next_release;
 use controller_core::compose::Secrets;
 use data_encoding::BASE64;
 use types::app::App;
-use types::compose::SecretFormat;
+use types::compose::{META_REPLACED, SecretFormat};
 use types::{ApiError, ReleaseId};
 
 use crate::changes::releases::new::{self, Draft};
@@ -42,8 +42,13 @@ pub(super) fn store(controller: &Controller, caller: &Caller, home: &App, secret
         let current = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
         let current = current.map(|row| records::releases::without_secrets(&row.value));
         let commit = secrets.meta.as_ref().and_then(|meta| meta.get(next_release::META_COMMIT));
-        let description =
-            commit.map_or_else(|| "secrets of the project".to_owned(), |commit| format!("deploy {commit:.7}"));
+        let description = match commit {
+            _ if secrets.meta.as_ref().is_some_and(|meta| meta.contains_key(META_REPLACED)) => {
+                "deploy local files".into()
+            }
+            Some(commit) => format!("deploy {commit:.7}"),
+            None => "secrets of the project".to_owned(),
+        };
         let mut next = next_release::copy(&app, current.as_ref(), &description);
         next.env.extend(secrets.values.clone());
         next.env.retain(|name, _| !secrets.removed.contains(name));

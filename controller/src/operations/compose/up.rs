@@ -30,6 +30,9 @@ const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// The steps that a run takes for each service at most. More mean that another caller undoes them.
 const STEPS_MAX: usize = 100;
 
+/// The times that a run deploys a service again because of changes by others.
+const REPEATS_MAX: usize = 3;
+
 /// The state that a thread keeps between steps, to save reads.
 #[derive(Default)]
 pub(super) struct Memory {
@@ -378,6 +381,17 @@ impl Run<'_, '_> {
             let late = observe::left_running(self.controller, member)?.zip(member.release.as_ref());
             if let Some(((deployment, release), spec)) = late.zip(self.project.services.get(service)) {
                 self.up.errors.insert(service.clone(), not_deployed(member, Some(spec), &deployment, release.version));
+            }
+        }
+        // Its deployment has succeeded, but somebody has set a variable of the project since it began.
+        for service in failed.iter().filter(|service| !self.up.errors.contains_key(**service)) {
+            if self.up.stage == Stage::Switching
+                && self.up.switched.contains(*service)
+                && (1..=REPEATS_MAX).any(|round| self.up.retried.insert(format!("{service} {round}")))
+            {
+                self.up.tried.remove(*service);
+                self.report(service, "deploying again, since its variables or settings have changed meanwhile");
+                return Ok(());
             }
         }
         let is_new = |service: &str| {

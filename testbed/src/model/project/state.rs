@@ -21,6 +21,8 @@ pub(super) struct State {
     pub(super) running: Services,
     /// The code that each held service was rolled back from.
     pub(super) held: BTreeMap<String, u32>,
+    /// The code that a file has given each service last.
+    pub(super) filed: BTreeMap<String, u32>,
     /// The value of the stored variable.
     pub(super) tone: u32,
     /// The services and the stored variable of each revision.
@@ -63,6 +65,7 @@ impl State {
     /// The state after a deployment of this file.
     pub(super) fn after(&self, file: &File) -> State {
         let mut after = State { running: file.wanted(), ..self.clone() };
+        after.filed.extend(file.wanted().into_iter().map(|(app, service)| (app, service.code)));
         after.held.retain(|app, code| {
             self.running.contains_key(app) && after.running.get(app).is_some_and(|new| new.code == *code)
         });
@@ -72,10 +75,7 @@ impl State {
 
     /// The state after a rollback to these services.
     pub(super) fn back_to(&self, running: Services) -> State {
-        let mut held = self.held.clone();
-        for (app, now) in &self.running {
-            held.entry(app.clone()).or_insert(now.code);
-        }
+        let mut held = self.filed.clone();
         held.retain(|app, code| running.get(app).is_some_and(|service| service.code != *code));
         State { running, held, ..self.clone() }
     }

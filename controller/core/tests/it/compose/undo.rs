@@ -166,3 +166,18 @@ fn undo_leaves_a_service_that_the_deployment_has_not_touched() {
     world.undo(&file("blue"), &mut Rng::new(0));
     assert_eq!(world.running(), before);
 }
+
+#[test]
+fn ordinary_app_on_the_volume_of_another_is_refused_before_any_app_exists() {
+    let ordinary = |services: &[&str]| {
+        let mounts = Vec::from_iter(services.iter().map(|service| (*service, json!({ "source": "files" }))));
+        let mut project = ComposeProject { remove_orphans: true, ..with_mounts(&mounts) };
+        project.services.values_mut().for_each(|one| one.settings = from_value(json!({ "builder": "image" })).unwrap());
+        project
+    };
+    let mut world = World::default();
+    world.converge(&with_mounts(&[("api", json!({ "source": "files" }))]));
+    let empty = Cluster { images: world.cluster.images.clone(), ..Cluster::default() };
+    assert!(plan(NAME, &ordinary(&["api", "jobs"]), &empty).unwrap_err().message.contains("belongs to service api"));
+    assert!(plan(NAME, &ordinary(&["backend"]), &world.cluster).unwrap_err().advice().contains("{app: shop-api}"));
+}
