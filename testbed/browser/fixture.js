@@ -5,6 +5,29 @@ const { MARKUP, act, assert, json, newToken, post, run, settled, signIn, slipway
 
 const LONG_NAME = "customer-invoice-exports-eu-west-staging";
 
+/** Applies a pending variable of a project, and goes back to the revision before it. */
+async function useProject(page, image) {
+  const variables = "x-slipway: {variables: {TONE: {stored: true, default: quiet}}}";
+  const service = `{image: "${image}", ports: [8080], stop_grace_period: 0s, environment: {TONE: "\${TONE}"}}`;
+  await act(page, "/new/compose", { name: "team", file: `${variables}\nservices: {web: ${service}}` });
+  const tone = () => slipway("env get TONE --app team-web");
+  slipway("env set TONE=loud --no-wait --app team");
+  await settled("team");
+  await page.goto("/apps/team/project");
+  await page.locator("#pending").getByText("environment TONE").waitFor();
+  await act(page, "/apps/team/project/apply");
+  assert.equal(tone(), "loud");
+  await act(page, "/apps/team/revisions/1/rollback");
+  assert.equal(tone(), "quiet");
+  await page.goto("/apps/team/project");
+  await page.locator("#revision-3").getByText("Rollback to revision 1").waitFor();
+  await page.goto("/apps/team/logs");
+  await page.getByText("web/web").first().waitFor();
+  slipway("project down --volumes --yes --project-name team");
+  json("trash").filter((entry) => entry.name.startsWith("team")).forEach((entry) => slipway(`trash purge ${entry.id} --yes`));
+  await page.goto("/");
+}
+
 run(async (browser) => {
   const page = await signIn(browser, { userAgent: MARKUP });
   const image = process.env.IMAGE;
@@ -27,6 +50,7 @@ run(async (browser) => {
   await page.getByRole("button", { name: "Create and deploy" }).click();
   await page.waitForURL("/apps/notes-web/project");
   await page.locator("#service-web").getByText("Running").waitFor();
+  await useProject(page, image);
   await act(page, "/new/repository", { name: "linked", url: process.env.GIT_URL });
   await until("the first deployment of the repository", () => json("repo --app linked").state.branch.status === "deployed");
   await act(page, "/apps/linked/processes/web", { memory: "100M", check: "/", port: "8080", command: "exec httpd -f -p $PORT -h /www" });

@@ -18,16 +18,17 @@ pub(super) fn next_release(request: &Request<'_>, app: &str, description: &str) 
     Ok(next_release::copy(&app, optional(coming)?.as_ref(), description))
 }
 
-/// Whether the app in the path is a project's own.
-fn is_project(request: &Request<'_>) -> Result<bool, ApiError> {
-    Ok(types::compose::home_of(&request.api.call(&endpoints::APP, &[request.param(0)], &())?).is_some())
+/// The name of an app, if it is a project's own.
+fn project_app(request: &Request<'_>, app: &str) -> Result<Option<types::AppName>, ApiError> {
+    let app = request.api.call(&endpoints::APP, &[app], &())?;
+    Ok(types::compose::home_of(&app).is_some().then_some(app.name))
 }
 
 pub(super) fn deploy(request: &Request<'_>, new: &NewRelease) -> Result<Outcome, ApiError> {
     let release = request.api.call(&endpoints::RELEASE_CREATE, &[], new)?;
-    if is_project(request)? {
+    if let Some(name) = project_app(request, release.app_id.as_str())? {
         let text = "Saved. Services that use the change are listed as pending until you deploy them".to_owned();
-        return Ok(Outcome::Go(text, format!("/apps/{}/project", request.param(0))));
+        return Ok(Outcome::Go(text, format!("/apps/{name}/project")));
     }
     let verb = if release.artifacts.is_empty() { "Saved" } else { "Deploying" };
     Ok(Outcome::Done(format!("{verb} v{}: {}", release.version, release.description)))
@@ -83,7 +84,7 @@ pub(super) fn preview(request: &Request<'_>, form: &Form) -> Result<Outcome, Api
         &[request.param(0)],
         &NewPlan { release: Some(new), ..NewPlan::default() },
     )?;
-    let is_project = is_project(request)?;
+    let is_project = project_app(request, request.param(0))?.is_some();
     let fields = json!({ "name": form.raw("name"), "value": form.raw("value"), "type": form.text("type"), "env": form.raw("env"), "base": base });
     Ok(Outcome::Show(
         "config-preview",
