@@ -143,7 +143,9 @@ impl Pipeline<'_> {
         let urls =
             Vec::from_iter(outcome.iter().flatten().flat_map(|status| &status.addresses).map(|address| &address.url));
         for mut env in supplier.seen.take() {
-            env.retain(|_, value| !urls.contains(&&*value) && !literals.contains(value));
+            let is_url =
+                |value: &String| urls.iter().any(|url| url.trim_end_matches('/') == value.as_str() || *url == value);
+            env.retain(|_, value| !is_url(value) && !literals.contains(value));
             self.secrets.add("", &env);
         }
         let services = outcome?;

@@ -21,7 +21,7 @@ use compose::{Disk, PRODUCTION, Project};
 use rpc::CallError;
 use stdx::IntoTree as _;
 use types::ApiError;
-use types::compose::{ComposeAction, META_ENVIRONMENT};
+use types::compose::{ComposeAction, ComposePlan, META_ENVIRONMENT};
 
 use self::stored::follower;
 use self::supplier::Terminal;
@@ -388,6 +388,10 @@ fn up(context: &Context, files: &Files, flags: &Up, promotes: Option<String>) ->
     let plan = deployment.plan(&services)?;
     let shown = deployment.shown(&plan);
     if review.dry_run {
+        if let Err(error) = deployment.request.project.check_consent(plan.services.iter()) {
+            show::preview(context, &ComposePlan { id: String::new(), ..shown })?;
+            return Err(error.into());
+        }
         show::preview(context, &shown)?;
         return Ok(if review.exit_code && show::has_changes(&shown) { Exit::Changes } else { Exit::Success });
     }

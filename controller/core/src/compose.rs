@@ -9,12 +9,12 @@
 //! | | Provision | Create the datastores that builds need | |
 //! | | Image | The client pulls or builds the images | |
 //! | | Fill | The client uploads the first files of new volumes | |
-//! | Switching | Prepare | Add names and links, and remove the routes of ports that are closed | Names and links return |
+//! | Switching | Prepare | Rename services, add names and links, and remove the routes of ports that are closed | Names and links return |
 //! | | Handover | Stop the services whose volumes others take over, and wait for their exit | They start, after their successors' exit |
 //! | | Start | Run the release commands. Then, in the order of `depends_on`: provision, deploy, scale and change routes | Releases, counts and routes return, and a resource that replaced a service goes |
-//! | Finishing | Finish | Remove the names, links and datastores that only replaced jobs needed | |
+//! | Finishing | Finish | Move routes between services. Remove the names, links and datastores that only replaced jobs needed | |
 //! | | Retire | Stop or remove the apps of removed services | |
-//! | | Withdraw, Publish | Remove the routes of domains, and then add them, so that one can move to another service | |
+//! | | Withdraw, Publish | Remove the routes of domains, and then add the new ones | |
 //! | | Settle | Set tasks, autoscaling, standbys and the routes of paths, and record the result | |
 //!
 //! A run stores the [`baseline`] before it switches, and the [`revision`] before it finishes. After a failure in between, it follows
@@ -38,6 +38,7 @@ mod ports;
 mod preview;
 mod proxy;
 mod revisions;
+mod route_moves;
 mod schedule;
 mod sharing;
 mod state;

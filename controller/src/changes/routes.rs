@@ -75,7 +75,7 @@ fn check_login(controller: &Controller, app: &App, route: &Route) -> Result<(), 
 fn settle(
     controller: &Controller,
     caller: &Caller,
-    app: &App,
+    (change, app): (Change, &App),
     route: Route,
     new: &NewRoute,
 ) -> Result<(Change, Route), ApiError> {
@@ -120,7 +120,7 @@ fn settle(
     for name in route.policy.weights.keys() {
         names.push(service_of(app, "policy.weights", name.as_str())?);
     }
-    let change = services::claim(&controller.store, Change::new(), app, names)?;
+    let change = services::claim(&controller.store, change, app, names)?;
     let (change, route) = certificates::settle(controller, change, route, new)?;
     Ok((routes::put(change, app, &route), route))
 }
@@ -144,7 +144,7 @@ pub(crate) fn establish(
         "tcp" => (route.kind, route.port) = (RouteKind::Tcp, ports::choose(controller, caller, app, new.port)?),
         _ => return Err(ApiError::invalid("type", "must be http or tcp")),
     }
-    settle(controller, caller, app, route, new)
+    settle(controller, caller, (Change::new(), app), route, new)
 }
 
 /// The change that adds a route. Nothing is written.
@@ -229,7 +229,8 @@ pub(crate) fn draft_update(
         return Err(ApiError::invalid(field, "cannot be changed: add another route"));
     }
     let old = certificates::show(&controller.store, route.clone())?;
-    let (change, route) = settle(controller, caller, &app, Route { updated_at: Some(now_text()), ..route }, new)?;
+    let (change, route) =
+        settle(controller, caller, (Change::new(), &app), Route { updated_at: Some(now_text()), ..route }, new)?;
     let change =
         change.with_password(&app.id, old.policy.password_sha256.as_ref(), route.policy.password_sha256.as_ref());
     Ok((change.compared(&old, &route), route))
@@ -249,6 +250,26 @@ pub(crate) fn update(
     })?;
     guard_previews(controller, at.app, &route, &before)?;
     Ok(route)
+}
+
+/// Give a route to another app, with new settings. Its name is never without a route.
+pub(crate) fn hand_over(
+    controller: &Controller,
+    caller: &Caller,
+    at: RouteRef<'_>,
+    to: &App,
+    new: &NewRoute,
+) -> Result<(), ApiError> {
+    let (route, _) = controller.writer.commit(caller, || {
+        let old = find(controller, at)?.1;
+        check_any_host(caller, &old)?;
+        let to = &controller.app(to.id.as_str())?.value;
+        let route = Route { parent_ref: routes::parent_of(to), updated_at: Some(now_text()), ..old.clone() };
+        let change = Change::new().with(|txn| ROUTES.unindex(txn, &[old.id.as_str()], &old));
+        let (change, route) = settle(controller, caller, (change, to), route, new)?;
+        Ok((change.authored("route", route.id.to_string(), Some(&to.id)), route))
+    })?;
+    guard_previews(controller, to.id.as_str(), &route, &Audience::default())
 }
 
 pub(crate) fn delete(controller: &Controller, caller: &Caller, at: RouteRef<'_>) -> Result<Deleted, ApiError> {

@@ -215,6 +215,7 @@ fn renamed_service_keeps_its_data_with_the_line_that_the_refusal_gives() {
         &cli.fails("project up --remove-orphans"),
         &["would get an empty volume at /data", "x-slipway: {app: shop-db}"],
     );
+    has(&cli.fails("project up --remove-orphans --dry-run"), &["create shop-store", "x-slipway: {app: shop-db}"]);
     cli.ok("project down");
     has(&cli.fails("project up --remove-orphans"), &["would get an empty volume at /data"]);
     has(&up(cli, file("store", ", x-slipway: {app: shop-db}")), &["was the service db"]);
@@ -226,6 +227,12 @@ fn renamed_service_keeps_its_data_with_the_line_that_the_refusal_gives() {
     cli.write("compose.yaml", file("store", ""));
     cli.ok("project up --remove-orphans --start-empty");
     has(&cli.ok("project up --remove-orphans --dry-run"), &["dropped shop-db", "--delete-data moves it to the trash"]);
+    cli.ok("delete shop-db --yes");
+    cli.write("compose.yaml", file("db", ""));
+    has(
+        &cli.ok("project up --dry-run --start-empty"),
+        &["starts without its earlier data", "slipway undelete shop-db"],
+    );
 }
 
 #[test]
@@ -344,4 +351,39 @@ fn variable_that_is_set_during_a_migration_fails_no_deployment() {
         });
     });
     assert_eq!((colours(world), variable(world, "api", "STRIPE")), (["blue"; 3].map(String::from), "live".into()));
+}
+
+#[test]
+fn domain_moves_to_another_service_with_its_paths_and_guards() {
+    let cluster = cluster();
+    let cli = &cluster.world.cli_as(Role::AppAdmin, &[]);
+    let file = |name: &str, routes: &str| {
+        let service = |routes: &str| {
+            format!("{{image: 'box:1', ports: [8080], x-slipway: {{rollout: {{settle_s: 0}}, routes: [{routes}]}}}}")
+        };
+        format!(
+            "name: shop\nservices:\n  {name}: {}\n  api: {}\n",
+            service(routes),
+            service("{domain: shop.example, path: /api}")
+        )
+    };
+    let routes = |app: &str| {
+        let mut all = cluster.world.client.call(&api::controller::ROUTES, &[app], &()).unwrap();
+        all.retain(|route| route.domain == "shop.example");
+        Vec::from_iter(all.into_iter().map(|route| (route.id, route.policy)))
+    };
+    up(cli, file("web", "{domain: shop.example}"));
+    cli.ok("route add shop.example/admin allow=192.0.2.1 --app shop-web");
+    cli.ok("route update shop.example deny=198.51.100.1 --app shop-web");
+    cli.ok("maintenance on --app shop-web");
+    let before = routes("shop-web");
+    assert_eq!(before.len(), 2);
+    has(&up(cli, file("front", "{domain: shop.example}")), &["takes over the route shop.example from web"]);
+    assert_eq!(routes("shop-front"), before);
+    cli.ok("project up --dry-run --exit-code");
+    cli.ok("project rollback --yes");
+    assert_eq!((routes("shop-web"), routes("shop-front")), (before, Vec::new()));
+
+    cli.write("compose.yaml", file("web", ""));
+    has(&cli.fails("project up"), &["the route shop.example would go, while"]);
 }

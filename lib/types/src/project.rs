@@ -9,8 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::app::{Autoscale, Map};
-use crate::compose::{ComposeAction, ComposePlan, ComposeStatus, HOME, TaskSettings};
+use crate::compose::{ComposeAction, ComposeChange, ComposePlan, ComposeProject, ComposeStatus, HOME, TaskSettings};
 use crate::id::{AppId, ProcessType, ReleaseId, ResourceId, TaskName, VolumeName};
+use crate::{ApiError, Fault};
 
 /// The revisions that a project keeps.
 pub const REVISIONS_MAX: u64 = 50;
@@ -155,6 +156,29 @@ impl MergePlan {
             }
         }
         outline
+    }
+}
+
+impl ComposeProject {
+    /// Refuse changes that abandon data, unless this request consents.
+    ///
+    /// # Errors
+    /// With the lines that keep the data.
+    pub fn check_consent<'a>(&self, changes: impl Iterator<Item = &'a ComposeChange>) -> Result<(), ApiError> {
+        let (mut moves, mut remedies) = (Vec::new(), Vec::new());
+        for change in changes {
+            for data in &change.abandons {
+                moves.push(format!("service {} {}", change.service, data.description));
+                if !remedies.contains(&data.remedy) {
+                    remedies.push(data.remedy.clone());
+                }
+            }
+        }
+        if moves.is_empty() || self.starts_empty || self.deletes_data {
+            return Ok(());
+        }
+        remedies.push("to start without the data, which stays where it is: slipway project up --start-empty".into());
+        Err(Fault::Conflict.error(moves.join("\n")).hint(remedies.join("\n")))
     }
 }
 

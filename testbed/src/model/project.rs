@@ -273,8 +273,10 @@ impl<'a> Team<'a> {
     fn delete_and_undelete(&mut self) -> Result<()> {
         let all = self.host.controller().call(&endpoints::COMPOSE, &[PROJECT], &())?;
         let app = all.get(self.rng.index(all.len() + 1)).map_or(PROJECT.to_owned(), |status| status.app.to_string());
+        // The trash may have an earlier app of that name.
+        let id = self.host.controller().call(&endpoints::APP, &[&app], &())?.id;
         if self.run(&format!("slipway delete {app} --yes"), Disturbance::None).code == 0 {
-            self.succeed(&format!("slipway undelete {app}"))?;
+            self.succeed(&format!("slipway undelete {id}"))?;
         }
         self.expect(self.state.clone())
     }

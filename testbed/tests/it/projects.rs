@@ -274,6 +274,12 @@ fn cluster_managed_database_stays_in_use_through_a_rename_an_undelete_and_a_roll
     let _ = laptop.sh("slipway pg psql --app shop-db -- -c 'create table t ()'").ok();
     laptop.said("resource rotate postgres --app shop-db");
     laptop.said("project up --dry-run --exit-code");
+    laptop.write("compose.override.yaml", "services: {api: {environment: {NEW: x}}}");
+    laptop.said("project up");
+    laptop.said("project rollback");
+    laptop.said("resource rotate postgres --app shop-db");
+    has(&laptop.said("project up"), &["held shop-api"]);
+    laptop.write("compose.override.yaml", "services: {}");
     write("db", 17, "");
     has(&refusal(), &["runs PostgreSQL 18, and the file has 17"]);
 

@@ -4,10 +4,10 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use types::ApiError;
 use types::app::ProcessVolume;
 use types::compose::{AbandonedData, ComposeProject};
 use types::provider::Resource;
-use types::{ApiError, Fault};
 
 use super::datastores::{Databases, settings_of};
 use super::environments::for_all_environments;
@@ -22,20 +22,7 @@ use super::target::{Inputs, Target};
 /// # Errors
 /// With the lines that keep the data.
 pub fn check_consent(project: &ComposeProject, plan: &Plan) -> Result<(), ApiError> {
-    let (mut moves, mut remedies) = (Vec::new(), Vec::new());
-    for change in plan.services.iter().map(|service| &service.change) {
-        for data in &change.abandons {
-            moves.push(format!("service {} {}", change.service, data.description));
-            if !remedies.contains(&data.remedy) {
-                remedies.push(data.remedy.clone());
-            }
-        }
-    }
-    if moves.is_empty() || project.starts_empty || project.deletes_data {
-        return Ok(());
-    }
-    remedies.push("to start without the data, which stays where it is: slipway project up --start-empty".into());
-    Err(Fault::Conflict.error(moves.join("\n")).hint(remedies.join("\n")))
+    project.check_consent(plan.services.iter().map(|service| &service.change))
 }
 
 /// Whether the current release of a service has the password of a resource.

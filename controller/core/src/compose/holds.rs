@@ -2,7 +2,6 @@
 
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use types::ApiError;
 use types::app::{Map, Release};
@@ -52,7 +51,11 @@ impl ServicePlan {
     ) -> Result<Option<Target>, ApiError> {
         let Some(member) = inputs.member() else { return Ok(None) };
         let (Some(current), Some(applied)) = (&member.release, &member.applied) else { return Ok(None) };
-        if member.rolled_back_to.is_none() || !member.is_on() || inputs.project.reuses.is_some() {
+        if member.rolled_back_to.is_none()
+            || !member.is_on()
+            || inputs.project.reuses.is_some()
+            || inputs.cluster.is_resumed
+        {
             return Ok(None);
         }
         let mut before = inputs.cluster.clone();
@@ -106,11 +109,15 @@ fn as_of_now(inputs: Inputs<'_>, applied: &Release, current: &Release, wanted: &
         }
     }
     // A rotation has given the current release new credentials.
-    let logins = Vec::from_iter(inputs.member().iter().flat_map(|member| &member.resources).filter_map(Login::of));
     let has_password = |env: &Map, login: &Login| env.values().any(|value| value.contains(&login.password));
-    for login in logins.iter().filter(|login| has_password(&current.env, login) && !has_password(&applied.env, login)) {
+    for resource in inputs.member().iter().flat_map(|member| &member.resources) {
+        let is_rotated = |login: &Login| has_password(&current.env, login) && !has_password(&applied.env, login);
+        let Some(login) = Login::of(resource).filter(is_rotated) else { continue };
         for (name, old) in &mut release.env {
-            if let Some(new) = wanted.env.get(name).filter(|new| new.contains(&login.password) || **new == login.user) {
+            let is_login = |new: &&String| {
+                resource.env.get(name) == Some(new) || new.contains(&login.password) || **new == login.user
+            };
+            if let Some(new) = wanted.env.get(name).filter(is_login) {
                 old.clone_from(new);
             }
         }

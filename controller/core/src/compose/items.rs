@@ -300,7 +300,7 @@ impl ServicePlan {
         Ok(())
     }
 
-    fn keep_guards(&mut self, wanted: Item, actual: &Item, before: &Owned) -> Item {
+    pub(super) fn keep_guards(&mut self, wanted: Item, actual: &Item, before: &Owned) -> Item {
         let (item, kept) = guards::keep(wanted, actual, before);
         if !kept.is_empty() {
             self.change.notes.push(format!(

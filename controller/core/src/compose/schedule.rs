@@ -10,7 +10,7 @@ use types::access::Role;
 use types::app::Map;
 use types::compose::{ComposeChange, ComposeFilesOrder};
 use types::project::Stage;
-use types::{ProcessType, ReleaseId, ResourceId};
+use types::{AppId, ProcessType, ReleaseId, ResourceId};
 
 use super::commands::{Command, Order, Priority};
 use super::items::Item;
@@ -43,6 +43,8 @@ pub enum Step {
     Set(Item),
     /// Take away a setting that the file has stopped naming.
     Unset(Item),
+    /// Take a route from this app of another service, and give it these settings.
+    MoveRoute(AppId, Item),
     /// Start the job that copies the service's data to its managed resource.
     Copy,
     /// Add a route.

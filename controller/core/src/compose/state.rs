@@ -72,12 +72,14 @@ pub struct Cluster {
     pub is_name_taken: bool,
     /// The project's own app, if it is in the trash while services remain.
     pub deleted_home: Option<AppName>,
-    /// The apps in the trash of the request's services that have no other.
+    /// The apps with data in the trash of the request's services that have no other.
     pub deleted: BTreeMap<String, AppName>,
     /// The resources that a service has used in a revision.
     pub used: BTreeSet<ResourceId>,
     /// The apps of the latest revision.
     pub recorded: BTreeSet<AppId>,
+    /// Whether the request is for a commit that a rollback has replaced. It ends all holds.
+    pub is_resumed: bool,
 }
 
 impl Cluster {

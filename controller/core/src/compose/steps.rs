@@ -100,10 +100,13 @@ pub fn plan(name: &str, written: &ComposeProject, cluster: &Cluster) -> Result<P
                 |(_, step)| !matches!(step, Step::Unset(item) if !matches!(item, Item::Route(_) | Item::Task(..))),
             );
             own.change.changes.clear();
+            let ComposeChange { notes, reminders, .. } = &mut own.change;
+            notes.retain(|note| !reminders.contains(note));
+            reminders.clear();
             let is_shared = is_shared(member, &plan, cluster, &targets);
             // A later rollback may need the app again.
             let is_kept = project.reuses.is_some() || (member.holds_data() && (is_shared || !project.deletes_data));
-            own.retire(member, is_kept);
+            own.retire(cluster, member, is_kept);
             if is_kept && member.holds_data() {
                 let why = if is_shared {
                     "it stays while other services use its data"
@@ -120,6 +123,7 @@ pub fn plan(name: &str, written: &ComposeProject, cluster: &Cluster) -> Result<P
         own.is_busy &= own.hands_over || !own.steps.is_empty();
         plan.services.push(own);
     }
+    plan.move_routes(project, cluster);
     Ok(plan)
 }
 
@@ -199,7 +203,12 @@ fn home(name: &str, resolved: &Resolved, cluster: &Cluster) -> Result<Option<Ser
         wanted.insert(META_REPLACED.into(), "true".into());
     }
     if !wanted.is_empty() && recorded != Some(&wanted) && !project.only_has_variables() {
-        own.after_all = Some(Step::Store(Secrets { meta: Some(wanted), ..Secrets::default() }));
+        let step = Step::Store(Secrets { meta: Some(wanted), ..Secrets::default() });
+        // A commit counts as deployed once all is done, and as replaced once the services have gone back.
+        match project.reuses {
+            Some(Reuse::Rollback(_)) => own.steps.push((Phase::Finish, step)),
+            _ => own.after_all = Some(step),
+        }
     }
     Ok(Some(own))
 }
@@ -209,7 +218,7 @@ fn home(name: &str, resolved: &Resolved, cluster: &Cluster) -> Result<Option<Ser
 pub fn down(cluster: &Cluster, removes: bool) -> Plan {
     let retire = |(service, member): (&String, &Member)| {
         let mut own = ServicePlan::new(service, member.app.name.clone(), Some(member));
-        own.retire(member, !removes);
+        own.retire(cluster, member, !removes);
         own.change.notes.extend((service == HOME).then(|| "has the project's secrets, connection and previews".into()));
         own
     };
@@ -260,6 +269,11 @@ impl ServicePlan {
         let mut meta = names::membership(name, &self.change.service, known);
         let has_url = member.map_or(Some(cluster.preview().is_none()), |member| member.stranger);
         meta.extend(has_url.map(|has_url| (META_PUBLISHED.into(), String::from(if has_url { "url" } else { "" }))));
+        if let Some(deleted) = cluster.deleted.get(&self.change.service).filter(|_| member.is_none()) {
+            self.change.notes.push(format!(
+                "warning: starts without its earlier data, which `slipway undelete {deleted}` brings back from the trash"
+            ));
+        }
         let Some(member) = member else { return self.steps.push((Phase::Create, Step::Create(meta))) };
         if member.is_deleted {
             self.add(Phase::Create, Step::Undelete, "returns from the trash");
@@ -344,7 +358,7 @@ impl ServicePlan {
         Some((volume.into(), successor))
     }
 
-    fn retire(&mut self, member: &Member, is_kept: bool) {
+    fn retire(&mut self, cluster: &Cluster, member: &Member, is_kept: bool) {
         let data = match member.database() {
             Some((kind, _)) => format!("its managed {kind}"),
             None if member.volumes.is_empty() => "its resources".into(),
@@ -352,7 +366,8 @@ impl ServicePlan {
         };
         if !is_kept {
             self.change.action = ComposeAction::Remove;
-            self.change.notes.extend(member.holds_data().then(|| format!("moves to the trash with {data}")));
+            let fate = if cluster.preview().is_some() { "is deleted" } else { "moves to the trash" };
+            self.change.notes.extend(member.holds_data().then(|| format!("{fate} with {data}")));
             self.change.deletes.extend(member.holds_data().then_some(data));
             return self.add(Phase::Retire, Step::Remove, "");
         }
@@ -524,12 +539,16 @@ impl ServicePlan {
     fn link(&mut self, inputs: Inputs<'_>, member: &Member, databases: &Databases<'_>) -> Result<(), ApiError> {
         let Inputs { project, cluster, service, .. } = inputs;
         let mut hosts = Map::new();
+        let mut datastores = BTreeSet::new();
         for (host, to) in names::hosts(project, service) {
             let login =
                 cluster.members.get(to).and_then(Member::database).and_then(|(_, resource)| Login::of(resource));
             let name = match login {
                 _ if to == service => String::new(),
-                Some(login) => login.service,
+                Some(login) => {
+                    datastores.insert(login.service.clone());
+                    login.service
+                }
                 None if Inputs { service: to, ..inputs }.is_one_shot() => continue,
                 None => inputs.discovery_name(to)?.to_string(),
             };
@@ -554,7 +573,8 @@ impl ServicePlan {
         all.extend(hosts.clone());
         let text = |hosts: &Map| Vec::from_iter(hosts.iter().map(|(host, to)| format!("{host}={to}"))).join(" ");
         prepare.set(&member.app, META_HOSTS, text(&all));
-        all.retain(|host, to| hosts.contains_key(host) || staying.contains(to));
+        // An earlier release of the service may call a datastore by the name that it had then.
+        all.retain(|host, to| hosts.contains_key(host) || staying.contains(to) || datastores.contains(to));
         finish.set(&member.app, META_HOSTS, text(&all));
         if prepare != Settings::default() || (finish != Settings::default() && !self.change.is_held) {
             self.change.changes.push("network".into());

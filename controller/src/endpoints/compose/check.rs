@@ -68,6 +68,7 @@ fn plan_for(
     let plan = compose::plan(name, project, cluster)?;
     check_orphans(cluster, &plan)?;
     check_paths(controller, &plan)?;
+    check_domains(controller, &plan)?;
     if let Some(service) =
         plan.services.iter().find(|service| !service.steps.iter().all(|(_, step)| step.role() == Role::AppDeploy))
     {
@@ -77,7 +78,9 @@ fn plan_for(
             Some(Step::Adopt(_)) => "to join the project".to_owned(),
             Some(Step::Undelete) => "to return from the trash".to_owned(),
             Some(Step::Remove) => "to be deleted".to_owned(),
-            Some(Step::Set(item) | Step::Unset(item)) => format!("a change of its {}", item.key()),
+            Some(Step::Set(item) | Step::Unset(item) | Step::MoveRoute(_, item)) => {
+                format!("a change of its {}", item.key())
+            }
             Some(Step::Publish(_) | Step::Unpublish(_)) => "a change of its routes".to_owned(),
             Some(Step::Configure(_)) => "a change of its names or links".to_owned(),
             _ => "a change of its datastores".to_owned(),
@@ -114,6 +117,30 @@ fn check_orphans(cluster: &Cluster, plan: &Plan) -> Result<(), ApiError> {
                 let text = format!("app {}, which is not in the files, still has the {}", member.app.name, item.key());
                 return Err(Fault::RouteTaken.error(text).hint("--remove-orphans removes it first"));
             }
+        }
+    }
+    Ok(())
+}
+
+/// Refuse to remove the route of a domain while one of its paths stays.
+fn check_domains(controller: &Controller, plan: &Plan) -> Result<(), ApiError> {
+    let (mut domains, mut paths) = (Vec::new(), Vec::new());
+    for service in &plan.services {
+        for (_, step) in &service.steps {
+            match step {
+                Step::Unset(Item::Route(route)) if !route.path.is_empty() => paths.push((&route.domain, &route.path)),
+                Step::Unset(Item::Route(route)) if service.change.action != types::compose::ComposeAction::Remove => {
+                    domains.extend((!route.domain.is_empty()).then_some(&route.domain));
+                }
+                _ => {}
+            }
+        }
+    }
+    for domain in domains {
+        let mut all = records::routes::of_domain(&controller.store, domain)?.into_iter();
+        if let Some(path) = all.find(|route| !route.owns_domain() && !paths.contains(&(domain, &route.path))) {
+            let error = Fault::Conflict.error(format!("the route {domain} would go, while {path} stays below it"));
+            return Err(error.hint(format!("remove that path first, or keep {domain} in the routes of a service")));
         }
     }
     Ok(())

@@ -196,7 +196,9 @@ fn apply(
         };
         match step {
             Step::Set(Item::Audience(part)) => guards.visitors = part.over(&guards.visitors),
-            Step::Set(Item::Route(settings)) => *guards = guards.with(of_settings(controller, app, settings)?),
+            Step::Set(Item::Route(settings)) | Step::MoveRoute(_, Item::Route(settings)) => {
+                *guards = guards.with(of_settings(controller, app, settings)?)
+            }
             Step::Unset(Item::Route(settings)) => *guards = guards.without(&of_settings(controller, app, settings)?),
             Step::Publish(address) | Step::Unpublish(address) => {
                 let route = of_address(controller, app, *address)?;

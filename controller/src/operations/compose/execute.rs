@@ -162,6 +162,7 @@ impl Executor<'_> {
             Step::Require(names) => return Err(missing_variables(&app.name, names)),
             Step::Set(item) => Items { controller, caller, member }.set(item)?,
             Step::Unset(item) => Items { controller, caller, member }.unset(item)?,
+            Step::MoveRoute(from, item) => Items { controller, caller, member }.take_route(from, item)?,
             Step::Copy => return copy::start(controller, member).and(Ok(Some(Started::Copy))),
             Step::Configure(settings) => self.configure(cluster, app, settings)?,
             Step::Publish(address) => self.publish(app, *address)?,

@@ -7,6 +7,7 @@ use api::controller::{CURRENT, NewHostTimeout, NewRoute, NewScale, NewTask, Prev
 use controller_core::compose::{Address, Cluster, Item, Member};
 use controller_core::validate;
 use stdx::IntoTree as _;
+use types::access::Role;
 use types::app::App;
 use types::compose::{ComposeProject, DatastoreSettings, ProjectPreviews, RouteSettings, TaskSettings};
 use types::route::{Policy, Route, RouteKind};
@@ -296,7 +297,11 @@ impl Items<'_> {
             Item::Link(other) => self.link(|names| names.push(other.clone())),
             Item::Route(settings) => {
                 let known = find_route(controller, app, settings)?;
-                let new = new_route(controller, app, settings, known.as_ref())?;
+                let mut new = new_route(controller, app, settings, known.as_ref())?;
+                let others = routes::of_app(&controller.store, app)?;
+                if let Some(policy) = new.policy.as_mut().filter(|_| known.is_none() && !others.is_empty()) {
+                    policy.maintenance = others.iter().all(|route| route.policy.maintenance);
+                }
                 match known {
                     Some(route) => {
                         changes::routes::update(controller, self.caller, RouteRef::of(app, &route), &new, || Ok(()))
@@ -341,6 +346,19 @@ impl Items<'_> {
                     .map(drop)
             }
         }
+    }
+
+    /// Take a route from the app of another service.
+    pub(super) fn take_route(self, from: &types::AppId, item: &Item) -> Result<(), ApiError> {
+        let (controller, app) = (self.controller, &self.member.app);
+        let Item::Route(settings) = item else { return Ok(()) };
+        let other = controller.app(from.as_str())?.value;
+        records::permissions::check(&self.caller.principal, Role::AppAdmin, &other, other.name.as_str())?;
+        let Some(mut route) = find_route(controller, &other, settings)? else { return Ok(()) };
+        // They name the services of the other app.
+        route.policy.weights.clear();
+        let new = new_route(controller, app, settings, Some(&route))?;
+        changes::routes::hand_over(controller, self.caller, RouteRef::of(&other, &route), app, &new)
     }
 
     pub(super) fn unset(self, item: &Item) -> Result<(), ApiError> {

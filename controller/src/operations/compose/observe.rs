@@ -2,6 +2,7 @@
 
 use api::cell::{ENDED, LINKS};
 use api::objects::{APP_NAMES, ARTIFACTS, RELEASES};
+use appspec::next_release::META_COMMIT;
 use controller_core::compose::{self, Cluster, Command, Member, is_member};
 use stdx::IntoTree as _;
 use store_client::StoreClient;
@@ -176,6 +177,13 @@ pub(crate) fn cluster(
         }
         cluster.used = projects::of(store, name, &cluster)?.map(|record| record.resources).unwrap_or_default();
         let latest = projects::latest(store, name, &cluster)?.unwrap_or_default();
+        if let Some(commit) = project.revision.get(META_COMMIT)
+            && latest.commit.get(META_COMMIT) != Some(commit)
+            && cluster.members.values().any(|member| member.rolled_back_to.is_some())
+        {
+            let all = projects::revisions(store, name)?;
+            cluster.is_resumed = all.iter().any(|revision| revision.commit.get(META_COMMIT) == Some(commit));
+        }
         cluster.recorded = latest.services.into_values().map(|service| service.app).collect();
         items::observe(controller, name, project, &mut cluster)?;
     }
@@ -198,7 +206,7 @@ fn add_deleted(controller: &Controller, project: &ComposeProject, cluster: &mut 
     Ok(())
 }
 
-/// Note the project's own app and its managed services, if the request needs them and they are in the trash.
+/// Note the project's own app and its services with data, if the request needs them and they are in the trash.
 fn note_trash(
     store: &StoreClient,
     name: &str,
@@ -220,7 +228,12 @@ fn note_trash(
     if project.services.iter().any(|(service, spec)| {
         is_missing(service) && (spec.settings.managed.is_some() || !cluster.members.contains_key(service))
     }) {
-        let apps = deleted(&|app| compose::is_managed(app) && is_member(name, app).is_some_and(is_missing))?;
+        let mut apps = Vec::new();
+        for app in deleted(&|app| is_member(name, app).is_some_and(is_missing))? {
+            if compose::is_managed(&app) || projects::deleted_service(store, &app.id)?.is_none() {
+                apps.push(app);
+            }
+        }
         cluster.deleted = apps.into_iter().filter_map(|app| Some((is_member(name, &app)?.clone(), app.name))).collect();
     }
     Ok(())

@@ -7,7 +7,7 @@ use api::controller::{ComposeStarted as Started, ComposeUp};
 use controller_core::compose::{self, Cluster, Command, DataCopy, Member, Next, Plan, ServicePlan, Step};
 use types::app::{App, Deployment, DeploymentStatus};
 use types::compose::{ComposeChange, ComposeImageOrder, ComposeProject, HOME};
-use types::project::Stage;
+use types::project::{Reuse, Stage};
 use types::resource_operation::ResourceAction;
 use types::{ApiError, Fault, ReleaseId};
 
@@ -226,7 +226,7 @@ impl Run<'_, '_> {
                 return Ok(());
             }
             Err(error) => {
-                let subject = if let Step::Set(item) | Step::Unset(item) = step {
+                let subject = if let Step::Set(item) | Step::Unset(item) | Step::MoveRoute(_, item) = step {
                     format!("{service}: {}", item.key())
                 } else {
                     service.clone()
@@ -236,10 +236,12 @@ impl Run<'_, '_> {
                 } else {
                     of_service(&subject, error)
                 };
-                return Err(if self.up.stage == Stage::Switching {
-                    error
-                } else {
-                    error.also("run the command again to finish")
+                return Err(match self.project.reuses {
+                    _ if self.up.stage == Stage::Switching => error,
+                    Some(Reuse::Rollback(number)) => {
+                        error.also(&format!("`slipway project rollback r{number}` finishes it"))
+                    }
+                    _ => error.also("run the command again to finish"),
                 });
             }
         };
@@ -247,7 +249,7 @@ impl Run<'_, '_> {
             (Step::Create(_), _) => format!("created app {}", plan.change.app),
             (Step::Adopt(_), _) => format!("adopted app {}", plan.change.app),
             (Step::Undelete, _) => format!("undeleted app {}", plan.change.app),
-            (Step::Set(item), _) => format!("applied {}", item.key()),
+            (Step::Set(item) | Step::MoveRoute(_, item), _) => format!("applied {}", item.key()),
             (Step::Unset(item), _) => format!("removed {}", item.key()),
             (Step::Copy, _) => "copying its data".to_owned(),
             (Step::Remove, _) if cluster.preview().is_some() => format!("deleted app {}", plan.change.app),
