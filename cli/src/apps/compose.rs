@@ -402,7 +402,9 @@ fn up(context: &Context, files: &Files, flags: &Up, promotes: Option<String>) ->
     );
     for change in &plan.services {
         let service = change.service.as_str();
-        if change.managed && change.action == ComposeAction::Deploy {
+        // An interrupted run may have left its app, which then has nothing to replace.
+        let has_run = services.iter().any(|status| status.app == change.app && status.version > 0);
+        if change.managed && change.action == ComposeAction::Deploy && has_run {
             // An earlier controller does not say which, and its plan above has a note on it.
             let data = match (change.gets_copy, has_revisions) {
                 (true, _) => "a copy of its",

@@ -229,10 +229,7 @@ fn renamed_service_keeps_its_data_with_the_line_that_the_refusal_gives() {
     has(&cli.ok("project up --remove-orphans --dry-run"), &["dropped shop-db", "--delete-data moves it to the trash"]);
     cli.ok("delete shop-db --yes");
     cli.write("compose.yaml", file("db", ""));
-    has(
-        &cli.ok("project up --dry-run --start-empty"),
-        &["starts without its earlier data", "slipway undelete shop-db"],
-    );
+    has(&cli.ok("project up --dry-run --start-empty"), &["without its earlier data", "slipway undelete shop-db"]);
 }
 
 #[test]
@@ -386,4 +383,41 @@ fn domain_moves_to_another_service_with_its_paths_and_guards() {
 
     cli.write("compose.yaml", file("web", ""));
     has(&cli.fails("project up"), &["the route shop.example would go, while"]);
+}
+
+#[test]
+fn dropped_service_stays_while_the_one_with_its_work_is_held() {
+    let cluster = cluster();
+    let cli = &cluster.world.cli_as(Role::AppAdmin, &[]);
+    let file = |processes: &str, more: &str| {
+        let settings =
+            format!("builder: image, rollout: {{settle_s: 0}}, processes: {{web: {{command: serve}}, {processes}}}");
+        format!("name: shop\nservices:\n  api: {{image: 'box:1', ports: [8080], x-slipway: {{{settings}}}}}\n{more}")
+    };
+    up(cli, file("", "  worker: {image: 'box:1'}"));
+    let merged = file("jobs: {command: work, count: 1}", "");
+    up(cli, merged.clone());
+    cli.ok("project rollback --yes");
+    let output = up(cli, merged);
+    assert!(output.contains("stays while service api is held") && !output.contains("slipway rollback v"), "{output}");
+    assert_eq!(jobs(&cluster.world, "shop-worker").len(), 1);
+    has(&up(cli, file("jobs: {command: fixed, count: 1}", "")), &["remove shop-worker"]);
+}
+
+#[test]
+fn task_gets_the_volume_of_its_key_and_data_in_the_trash_needs_consent() {
+    let cluster = cluster();
+    let world = &cluster.world;
+    let cli = &world.cli_as(Role::AppAdmin, &[]);
+    let file = "name: shop\nx-slipway: {variables: {KEY: {generate: hex}}}\nvolumes: {docs: {name: shared}}\nservices:\n  \
+                api: {image: 'box:1', volumes: ['docs:/docs'], x-slipway: {tasks: {list: {command: ls, volumes: [{name: docs, path: /docs}]}}}}";
+    up(cli, file.to_owned());
+    assert_eq!(cli.json("task --app shop-api")[0]["volumes"][0]["name"], "shared");
+    cli.ok("project up --dry-run --exit-code");
+    for (volume, row) in volumes_of(&world.store, &world.client.call(&APP, &["shop-api"], &()).unwrap().id).unwrap() {
+        VOLUMES.put(&world.store, &[volume.as_str()], &VolumeHome { blank: false, ..row.value }, None).unwrap();
+    }
+    cli.ok("project down --volumes --yes");
+    cli.ok("undelete shop");
+    has(&cli.fails("project up"), &["without its earlier data", "slipway undelete shop-api", "--start-empty"]);
 }

@@ -209,6 +209,11 @@ impl<'a> Team<'a> {
             // A push of the same commit would have nothing to send.
             self.repository.change(&[]);
             output = self.run(line, Disturbance::None);
+            // The interrupted request may have arrived only now, and have changed the project under a confirmed plan.
+            if output.stderr.contains("(precondition_failed)") || output.stdout.contains("(precondition_failed)") {
+                self.look()?;
+                output = self.run(line, Disturbance::None);
+            }
         }
         match (output.code, outcome) {
             (0, Outcome::Failure) => bail!("the command should have failed"),

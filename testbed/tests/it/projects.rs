@@ -339,10 +339,17 @@ fn cluster_preview_ends_although_its_services_share_volumes() {
     app.deploy(&[]);
     let _ = host.slipway(&["exec", "--app", "stack-db", "web", "--", "sh", "-c", "echo kept > /data/index.html"]).ok();
     let renamed = database("store", ", x-slipway: {app: stack-db}");
-    let (_, preview) = push_branch(host, &app, "renamed", &[("compose.yaml", &renamed)]);
-    let services = host.controller().call(&api::controller::COMPOSE, &[&preview], &()).unwrap();
-    let store = services.iter().find(|one| one.service == "store").unwrap().app.as_str();
-    assert_eq!(host.slipway(&["exec", "--app", store, "web", "--", "cat", "/data/index.html"]).ok().trim(), "kept");
+    let data_in = |branch: &str, file: &str, service: &str| {
+        let (_, preview) = push_branch(host, &app, branch, &[("compose.yaml", file)]);
+        let services = host.controller().call(&api::controller::COMPOSE, &[&preview], &()).unwrap();
+        let own = services.iter().find(|one| one.service == service).unwrap().app.as_str();
+        host.slipway(&["exec", "--app", own, "web", "--", "cat", "/data/index.html"]).ok()
+    };
+    assert_eq!(data_in("renamed", &renamed, "store").trim(), "kept");
+    let _ = app.git(&["checkout", "--quiet", "main"]).ok();
+    app.change(&[("compose.yaml", &renamed)]);
+    app.deploy(&[]);
+    assert_eq!(data_in("older", &database("db", ""), "db").trim(), "kept");
 }
 
 const SCRUBBED: &str = r#"

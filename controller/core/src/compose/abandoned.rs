@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use types::ApiError;
 use types::app::ProcessVolume;
-use types::compose::{AbandonedData, ComposeProject};
+use types::compose::{AbandonedData, ComposeProject, META_SERVICE};
 use types::provider::Resource;
 
 use super::datastores::{Databases, settings_of};
@@ -49,6 +49,11 @@ impl ServicePlan {
 
 impl<'a> Inputs<'a> {
     pub(super) fn keep_app(self, service: &str, member: &Member) -> String {
+        if let Some(earlier) = member.app.meta.get(META_SERVICE).filter(|_| self.cluster.preview().is_some()) {
+            return format!(
+                "give service {service} `x-slipway: {{app: APP}}`, with the app that service {earlier} has in the project"
+            );
+        }
         let app = for_all_environments(self.name, self.project, member.app.name.as_str());
         format!("to keep the data, give service {service} `x-slipway: {{app: {app}}}`")
     }

@@ -10,6 +10,7 @@ use types::compose::META_BUILD;
 use super::datastores::Databases;
 use super::managed::Login;
 use super::schedule::{Phase, Plan, ServicePlan, Step};
+use super::state::is_long_running;
 use super::target::{Inputs, Target};
 use super::variables::{Resolved, has_reference};
 
@@ -61,9 +62,11 @@ impl ServicePlan {
         let mut before = inputs.cluster.clone();
         let own = before.members.get_mut(inputs.service).expect("the service has an app");
         let now = as_of_now(inputs, applied, current, wanted);
-        // That release would bring back the earlier values of the project's variables.
+        self.lacks_process =
+            applied.processes.keys().any(|kind| is_long_running(kind) && !current.processes.contains_key(kind));
+        // That release would bring back the earlier values of the project's variables, and start no job of a new process type.
         let end = match &inputs.own().build {
-            _ if now.env == applied.env => {
+            _ if now.env == applied.env && !self.lacks_process => {
                 format!("; `slipway rollback v{} --app {}` ends that", applied.version, self.change.app)
             }
             Some(_) if inputs.project.revision.is_empty() => "; `slipway project up --build` ends all holds".into(),

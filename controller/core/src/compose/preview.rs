@@ -8,12 +8,15 @@ use alloc::vec::Vec;
 use stdx::IntoTree as _;
 use types::app::{App, Map};
 use types::compose::{
-    Builder, ComposeProject, ComposeService, DatastoreSettings, META_HOSTS, ProcessSettings, ServiceSettings, hosts,
+    Builder, ComposeProject, ComposeService, DatastoreSettings, META_ENVIRONMENT, META_HOSTS, ProcessSettings,
+    ServiceSettings, home_of, hosts,
 };
 use types::preview::Preview;
 use types::provider::Resource;
 
+use super::environments::localize;
 use super::managed::Login;
+use super::names::app_name;
 use super::ports::{self, META_PUBLISHED};
 use super::state::{Cluster, META_MANAGED, META_VOLUMES};
 
@@ -55,13 +58,18 @@ pub fn confine(project: &ComposeProject, preview: &Preview) -> (ComposeProject, 
     (confined, notes)
 }
 
-/// Give a service that `asked` has renamed the preview's app of its earlier name, which has the copy of its data.
+/// Give a service that has another name in the parent the preview's app of that name, which has the copy of its data.
 pub fn follow_renames((asked, parent): (&ComposeProject, &Cluster), confined: &mut ComposeProject, own: &Cluster) {
+    let Some(home) = parent.home().map(|home| &home.app) else { return };
+    let Some(name) = home_of(home) else { return };
+    let mut in_parent =
+        ComposeProject { environment: home.meta.get(META_ENVIRONMENT).cloned().unwrap_or_default(), ..asked.clone() };
+    localize(name, &mut in_parent, parent, &BTreeSet::new());
     for (service, spec) in confined.services.iter_mut().filter(|(service, _)| !own.members.contains_key(*service)) {
-        let Some(app) = &asked.services[service].settings.app else { continue };
-        let dropped = parent.services().filter(|(name, _)| !asked.services.contains_key(*name));
-        let mut named = dropped.filter(|(_, member)| member.app.name == *app);
-        spec.settings.app = named.next().and_then(|(name, _)| Some(own.members.get(name)?.app.name.clone()));
+        let app = in_parent.services[service].settings.app.clone().or_else(|| app_name(name, service).ok());
+        let dropped = parent.services().filter(|(other, _)| !asked.services.contains_key(*other));
+        let mut named = dropped.filter(|(_, member)| Some(&member.app.name) == app.as_ref());
+        spec.settings.app = named.next().and_then(|(other, _)| Some(own.members.get(other)?.app.name.clone()));
     }
 }
 

@@ -136,6 +136,7 @@ pub struct Plan {
 
 /// The outstanding work of one service.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is found on its own")]
 pub struct ServicePlan {
     /// The description for users.
     pub change: ComposeChange,
@@ -149,6 +150,8 @@ pub struct ServicePlan {
     pub is_late: bool,
     /// Whether its jobs must exit before any service starts, because another takes over its volume.
     pub hands_over: bool,
+    /// Whether it is held at a release that lacks a process type of the file.
+    pub lacks_process: bool,
     /// The state of its release command.
     pub command: Command,
     /// Its claim to go ahead of release commands.

@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 use stdx::IntoTree as _;
 use types::app::Map;
 use types::compose::{
-    Builder, ComposeAction, ComposeChange, ComposeProject, HOME, META_BUILD, META_ENVIRONMENT, META_EXTERNAL,
-    META_HOSTS, META_REPLACED,
+    AbandonedData, Builder, ComposeAction, ComposeChange, ComposeProject, HOME, META_BUILD, META_ENVIRONMENT,
+    META_EXTERNAL, META_HOSTS, META_REPLACED,
 };
 use types::project::Reuse;
 use types::{ApiError, AppName, Code};
@@ -94,7 +94,17 @@ pub fn plan(name: &str, written: &ComposeProject, cluster: &Cluster) -> Result<P
             // Its successor may want the same public ports.
             own.unpublish(member, Phase::Handover);
         }
-        if project.remove_orphans {
+        if let Some(held) = plan.services.iter().find(|other| other.lacks_process)
+            && project.remove_orphans
+            && member.is_on()
+            && !own.hands_over
+        {
+            own.change.action = ComposeAction::Orphan;
+            own.change.notes.push(format!(
+                "is not in the files, but stays while service {} is held, whose new process type may be meant to do its work",
+                held.change.service
+            ));
+        } else if project.remove_orphans {
             own.set_items(Some(member), Vec::new(), &mut Owned::default())?;
             own.steps.retain(
                 |(_, step)| !matches!(step, Step::Unset(item) if !matches!(item, Item::Route(_) | Item::Task(..))),
@@ -257,6 +267,7 @@ impl ServicePlan {
             priority: Priority::None,
             is_late: member.is_some_and(|member| member.is_late),
             hands_over: false,
+            lacks_process: false,
             order: None,
             after_all: None,
         }
@@ -270,9 +281,13 @@ impl ServicePlan {
         let has_url = member.map_or(Some(cluster.preview().is_none()), |member| member.stranger);
         meta.extend(has_url.map(|has_url| (META_PUBLISHED.into(), String::from(if has_url { "url" } else { "" }))));
         if let Some(deleted) = cluster.deleted.get(&self.change.service).filter(|_| member.is_none()) {
-            self.change.notes.push(format!(
-                "warning: starts without its earlier data, which `slipway undelete {deleted}` brings back from the trash"
-            ));
+            let remedy = format!("`slipway undelete {deleted}` brings the data back, unless a new app has that name");
+            let description = "would start without its earlier data, which is in the trash".to_string();
+            self.change.notes.push(format!("warning: {description}; {remedy}"));
+            // All services were deleted at once, and no file has dropped this one.
+            if cluster.services().next().is_none() {
+                self.change.abandons.push(AbandonedData { description, remedy });
+            }
         }
         let Some(member) = member else { return self.steps.push((Phase::Create, Step::Create(meta))) };
         if member.is_deleted {
@@ -456,6 +471,7 @@ impl ServicePlan {
             self.add(Phase::Start, Step::Resume, "");
         }
         let mut wanted = items::wanted(&own.settings, &target.process_type, inputs.is_image())?;
+        inputs.name_task_volumes(&mut wanted);
         wanted.extend(inputs.standbys());
         // A preview has the visitors of the service that it is a copy of.
         if inputs.member().and_then(|member| member.app.preview.as_ref()).is_some_and(|preview| preview.model.is_some())

@@ -59,6 +59,22 @@ impl<'a> Inputs<'a> {
         })
     }
 
+    /// Let a task that names the key of one of the service's volumes get that volume, which may have another name.
+    pub(super) fn name_task_volumes(self, items: &mut [Item]) {
+        for item in items {
+            let Item::Task(_, task) = item else { continue };
+            for volume in &mut task.volumes {
+                let mount = self.own().volumes.iter().find(|mount| mount.source.as_ref() == Some(&volume.name));
+                if let Some(place) = mount.and_then(|mount| self.volumes.place(mount))
+                    && self.owner(&place.volume) == self.service
+                    && self.member().is_none_or(|member| !member.volumes.contains(&volume.name))
+                {
+                    volume.name = place.volume;
+                }
+            }
+        }
+    }
+
     /// The standbys of the volumes that the service owns.
     pub(super) fn standbys(self) -> impl Iterator<Item = Item> {
         self.project.services.values().flat_map(|service| &service.volumes).filter_map(move |mount| {

@@ -333,6 +333,13 @@ impl Executor<'_> {
         }
         if target.copy_of.is_some() {
             rollout.canary = Some(Vec::new());
+            // The usual wait stands in for a check. Code that has run before and passes one needs no more proof.
+            let mut running = processes.iter().filter(|(kind, _)| compose::is_long_running(kind));
+            if member.app.rollout.settle_s == compose::rollout().settle_s
+                && running.all(|(_, spec)| spec.check.is_some() || !spec.ports.is_empty())
+            {
+                rollout.settle_s = Some(0);
+            }
         }
         let new = NewRelease {
             app_id: member.app.id.to_string(),
