@@ -131,7 +131,10 @@ pub(crate) fn rollback(context: &Context, project: &str, wanted: Option<&str>, d
 
 /// After the rollback of one service, say whether it is held, and whether it has earlier values of the project's variables.
 pub(crate) fn note_service_rollback(controller: &Client, app: &App) {
-    let Some(project) = app.meta.get(META_PROJECT).filter(|_| !app.meta.contains_key(META_EXTERNAL)) else { return };
+    let Some(project) = app.meta.get(META_PROJECT) else { return };
+    if app.meta.contains_key(META_EXTERNAL) {
+        return;
+    }
     // Only notes depend on these.
     let services = controller.call(&endpoints::COMPOSE, &[project], &()).unwrap_or_default();
     if services.iter().any(|service| service.app == app.name && service.is_held) {

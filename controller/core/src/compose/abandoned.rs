@@ -49,7 +49,9 @@ impl ServicePlan {
 
 impl<'a> Inputs<'a> {
     pub(super) fn keep_app(self, service: &str, member: &Member) -> String {
-        if let Some(earlier) = member.app.meta.get(META_SERVICE).filter(|_| self.cluster.preview().is_some()) {
+        if let Some(earlier) = member.app.meta.get(META_SERVICE)
+            && self.cluster.preview().is_some()
+        {
             return format!(
                 "give service {service} `x-slipway: {{app: APP}}`, with the app that service {earlier} has in the project"
             );

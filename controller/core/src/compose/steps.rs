@@ -280,7 +280,9 @@ impl ServicePlan {
         let mut meta = names::membership(name, &self.change.service, known);
         let has_url = member.map_or(Some(cluster.preview().is_none()), |member| member.stranger);
         meta.extend(has_url.map(|has_url| (META_PUBLISHED.into(), String::from(if has_url { "url" } else { "" }))));
-        if let Some(deleted) = cluster.deleted.get(&self.change.service).filter(|_| member.is_none()) {
+        if let Some(deleted) = cluster.deleted.get(&self.change.service)
+            && member.is_none()
+        {
             let remedy = format!("`slipway undelete {deleted}` brings the data back, unless a new app has that name");
             let description = "would start without its earlier data, which is in the trash".to_string();
             self.change.notes.push(format!("warning: {description}; {remedy}"));

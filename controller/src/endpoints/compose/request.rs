@@ -180,7 +180,9 @@ fn promote(
         project.revision =
             projects::latest(&controller.store, source, &from)?.map(|latest| latest.commit).unwrap_or_default();
         // `rebuild` finds the commit there.
-        if let Some(home) = from.home().filter(|_| !project.revision.is_empty()) {
+        if let Some(home) = from.home()
+            && !project.revision.is_empty()
+        {
             project.revision.insert(META_PROMOTED_FROM.to_owned(), home.app.id.to_string());
         }
     }

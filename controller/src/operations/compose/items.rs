@@ -299,7 +299,10 @@ impl Items<'_> {
                 let known = find_route(controller, app, settings)?;
                 let mut new = new_route(controller, app, settings, known.as_ref())?;
                 let others = routes::of_app(&controller.store, app)?;
-                if let Some(policy) = new.policy.as_mut().filter(|_| known.is_none() && !others.is_empty()) {
+                if let Some(policy) = &mut new.policy
+                    && known.is_none()
+                    && !others.is_empty()
+                {
                     policy.maintenance = others.iter().all(|route| route.policy.maintenance);
                 }
                 match known {
