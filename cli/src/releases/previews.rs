@@ -127,13 +127,14 @@ fn reset(context: &Context, controller: &Client, parent: &App, one: &PreviewSumm
         "deleted the data of {0}; if this is interrupted, `slipway rebuild {commit:.12} --app {0}` deploys it",
         app.name
     ));
-    await_data(controller, &app)?;
-    super::builds::start_for(
-        context,
-        controller,
-        &app,
-        &endpoints::NewBuild { commit: Some(commit), ..Default::default() },
-    )
+    let build = endpoints::NewBuild { commit: Some(commit), ..Default::default() };
+    let outcome =
+        await_data(controller, &app).and_then(|()| super::builds::start_for(context, controller, &app, &build));
+    if outcome.is_err() && one.preview.pull_request.is_some() {
+        // Without this, the pull request learns of the failure at the next poll.
+        let _ = controller.call(&endpoints::CONNECTION_SYNC, &[parent.id.as_str()], &());
+    }
+    outcome
 }
 
 fn await_data(controller: &Client, app: &App) -> Result<()> {

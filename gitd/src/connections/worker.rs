@@ -228,8 +228,10 @@ fn facts<'a>(record: &'a ConnectionRecord, previews: &Previews) -> Facts<'a> {
     let numbers = || previews.previews.iter().map(|one| one.preview.pull_request);
     let has_pull_requests = record.has_api() && previews.pull_requests_in.is_none();
     let settings = if has_pull_requests { previews.settings.as_ref() } else { None };
+    let settled = previews.previews.iter().filter(|one| one.commit.is_some() || one.state == "failed");
     Facts {
         record,
+        commits: settled.filter_map(|one| Some((one.preview.pull_request?, one.commit.clone()))).into_map(),
         limits: settings.map(|settings| (settings.max as usize, settings.lifetime_s)),
         previews: numbers().flatten().into_set(),
         other_previews: numbers().filter(Option::is_none).count(),

@@ -42,6 +42,8 @@ pub struct Facts<'a> {
     pub limits: Option<(usize, u32)>,
     /// The pull requests that have a preview.
     pub previews: BTreeSet<Target>,
+    /// The commit that each of those previews runs, or `None` if it has failed. One that is being prepared has no entry.
+    pub commits: BTreeMap<Target, Option<String>>,
     /// The number of previews of pushed branches.
     pub other_previews: usize,
 }
@@ -145,6 +147,21 @@ fn is_undecided(head: &Head) -> bool {
 
 fn set(head: &mut Head, status: HeadStatus, message: &str) {
     (head.status, head.message) = (status, message.to_owned());
+}
+
+/// Corrects the result of a build, after a user has reset or rebuilt its preview.
+fn follow_preview(head: &mut Head, runs: Option<&String>) {
+    match head.status {
+        HeadStatus::Deployed if runs.is_none() => {
+            set(
+                head,
+                HeadStatus::Failed,
+                "its preview was replaced, and the new one has failed; `slipway previews` has the reason",
+            );
+        }
+        HeadStatus::Failed if runs == Some(&head.commit) => set(head, HeadStatus::Deployed, ""),
+        _ => {}
+    }
 }
 
 impl Tracker {
@@ -421,6 +438,8 @@ impl Tracker {
                 if head.status != HeadStatus::Closed && !is_undecided(head) {
                     set(head, HeadStatus::Ended, "its preview has expired or was removed");
                 }
+            } else if let Some(runs) = facts.commits.get(target) {
+                follow_preview(head, runs.as_ref());
             }
         }
         let is_closed = |target: &Target| match self.heads.get(target) {

@@ -98,7 +98,7 @@ impl World {
         self.now = self.now.after(Duration::from_secs(5));
         let record = self.record.clone();
         let previews = self.runs.keys().copied().filter(|target| *target != BRANCH).collect();
-        let facts = Facts { record: &record, limits: Some((4, 60)), previews, other_previews: 0 };
+        let facts = Facts { record: &record, limits: Some((4, 60)), previews, commits: [].into(), other_previews: 0 };
         if is_calm || self.rng.chance(2, 3) {
             self.poll(&self.tracker.poll(self.now, &facts).known, is_calm);
         }

@@ -9,7 +9,13 @@ fn snapshot(tips: &[(Target, &str)]) -> Snapshot {
 }
 
 fn facts<'a>(record: &'a ConnectionRecord, previews: &[Target]) -> Facts<'a> {
-    Facts { record, limits: Some((3, 60)), previews: previews.iter().copied().collect(), other_previews: 0 }
+    Facts {
+        record,
+        limits: Some((3, 60)),
+        previews: previews.iter().copied().collect(),
+        commits: [].into(),
+        other_previews: 0,
+    }
 }
 
 fn builds(actions: &[Action]) -> Vec<Target> {
@@ -244,4 +250,19 @@ fn waiting_pull_requests_leave_the_rate_limit_to_the_branch() {
     assert!((500..1_000).contains(&requests_of_an_hour(&Checks::Failed("test".into()), 5_000)));
     assert!((500..1_500).contains(&requests_of_an_hour(&Checks::Absent, 5_000)));
     assert!((1_000..1_100).contains(&requests_of_an_hour(&Checks::Pending("test".into()), 2_000)));
+}
+
+#[test]
+fn status_follows_a_preview_that_a_user_has_reset_or_rebuilt() {
+    let (record, mut tracker) = (connected(), Tracker::default());
+    tracker.observe(START, snapshot(&[(1, "a")]));
+    tracker.plan(START, &facts(&record, &[]));
+    deployed(&mut tracker, 1);
+    for (runs, status) in
+        [(None, HeadStatus::Failed), (Some("b"), HeadStatus::Failed), (Some("a"), HeadStatus::Deployed)]
+    {
+        let facts = Facts { commits: [(1, runs.map(String::from))].into(), ..facts(&record, &[1]) };
+        assert_eq!(tracker.plan(START, &facts), []);
+        assert_eq!(tracker.reports(START)[0].status, status);
+    }
 }
