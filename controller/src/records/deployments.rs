@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::controller::Job;
 use api::discovery::SHARES;
-use api::objects::{APP_DEPLOYMENTS, DEPLOYMENTS, FORMATIONS};
+use api::objects::{APP_DEPLOYMENTS, DEPLOYMENTS, FORMATIONS, RELEASES};
 use controller_core::deployment::{Order, target_counts};
 use serde::Serialize;
 use stdx::IntoTree as _;
@@ -15,6 +15,7 @@ use types::job::{CheckKind, HealthCheck};
 use types::{ApiError, AppId, DeploymentId, ProcessType, ReleaseId, ServiceName};
 
 use crate::records::change::{Change, json, now_text};
+use crate::records::formations::Counts;
 use crate::records::jobs::template;
 use crate::records::state::Controller;
 
@@ -117,7 +118,27 @@ pub(crate) fn count(
     deployment.old_release = old.as_ref().map(|release| release.id.clone());
     deployment.old_processes = formation.map(|row| row.value.processes).unwrap_or_default();
     deployment.processes = target_counts(old.as_ref(), &deployment.old_processes, release);
+    let returns = |kind: &ProcessType| {
+        release.processes.contains_key(kind) && old.as_ref().is_some_and(|old| !old.processes.contains_key(kind))
+    };
+    if release.processes.keys().any(returns) {
+        deployment
+            .processes
+            .extend(last_counts(controller, app, release)?.into_iter().filter(|(kind, _)| returns(kind)));
+    }
     Ok(())
+}
+
+/// The job counts with which a release, or the one that it is a copy of, ran until it was replaced. Empty if it never ran.
+fn last_counts(controller: &Controller, app: &App, release: &Release) -> Result<Counts, ApiError> {
+    for deployment in of_app(controller, app)? {
+        let Some(id) = &deployment.old_release else { continue };
+        let replaced = RELEASES.get(&controller.store, &[id.as_str()])?;
+        if replaced.is_some_and(|row| row.value.original_version() == release.original_version()) {
+            return Ok(deployment.old_processes);
+        }
+    }
+    Ok(Counts::new())
 }
 
 /// The input of a deployment's state machine.

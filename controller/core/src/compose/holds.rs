@@ -64,9 +64,9 @@ impl ServicePlan {
         let now = as_of_now(inputs, applied, current, wanted);
         self.lacks_process =
             applied.processes.keys().any(|kind| is_long_running(kind) && !current.processes.contains_key(kind));
-        // That release would bring back the earlier values of the project's variables, and start no job of a new process type.
+        // That release would bring back the earlier values of the project's variables.
         let end = match &inputs.own().build {
-            _ if now.env == applied.env && !self.lacks_process => {
+            _ if now.env == applied.env => {
                 format!("; `slipway rollback v{} --app {}` ends that", applied.version, self.change.app)
             }
             Some(_) if inputs.project.revision.is_empty() => "; `slipway project up --build` ends all holds".into(),
