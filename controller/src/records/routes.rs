@@ -75,7 +75,21 @@ pub(crate) fn add_default(controller: &Controller, change: Change, app: &App) ->
     let Some(service) = service_name(app, "web") else { return Ok(change) };
     let mut route = new_route(app, service, &domain);
     route.policy.https_only = acme::current(&controller.store)?.redirects(&domain);
+    route.policy.maintenance = starts_closed(&controller.store, app)?;
     Ok(put(change, app, &route))
+}
+
+/// Whether a new route of a project's service starts in maintenance mode: all its other routes are in it, or it has none and all of
+/// the project's are.
+pub(crate) fn starts_closed(store: &StoreClient, app: &App) -> Result<bool, ApiError> {
+    let Some(project) = app.meta.get(types::compose::META_PROJECT) else { return Ok(false) };
+    let mut others = of_app(store, app)?;
+    if others.is_empty() {
+        for member in super::apps::of_project(store, project)? {
+            others.extend(of_app(store, &member)?);
+        }
+    }
+    Ok(!others.is_empty() && others.iter().all(|route| route.policy.maintenance))
 }
 
 fn new_id() -> RouteId {

@@ -504,6 +504,9 @@ pub struct ComposeAddress {
     pub url: String,
     /// The port of the service that it leads to.
     pub target: u16,
+    /// Whether it is in maintenance mode.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub maintenance: bool,
 }
 
 /// Apps as the parts of a Compose file.

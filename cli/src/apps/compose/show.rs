@@ -64,7 +64,9 @@ pub(super) fn services(context: &Context, project: &str, services: &[ComposeStat
         return Ok(());
     }
     let row = |service: &ComposeStatus| {
-        let addresses = service.addresses.iter().map(|address| format!("{} -> {}", address.url, address.target));
+        let addresses = service.addresses.iter().map(|address| {
+            format!("{} -> {}{}", address.url, address.target, if address.maintenance { " (maintenance)" } else { "" })
+        });
         vec![
             service.service.clone(),
             service.app.to_string(),

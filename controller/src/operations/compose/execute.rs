@@ -269,8 +269,9 @@ impl Executor<'_> {
                     None => routes::add_default(self.controller, Change::new(), app),
                 };
             };
+            let maintenance = routes::starts_closed(&self.controller.store, app)?;
             let establish = |port| {
-                let policy = Some(Policy { target_port: Some(target), ..Policy::default() });
+                let policy = Some(Policy { target_port: Some(target), maintenance, ..Policy::default() });
                 let new = NewRoute { kind: "tcp".to_owned(), port, policy, ..NewRoute::default() };
                 let route = routes::new_route(
                     app,

@@ -298,12 +298,10 @@ impl Items<'_> {
             Item::Route(settings) => {
                 let known = find_route(controller, app, settings)?;
                 let mut new = new_route(controller, app, settings, known.as_ref())?;
-                let others = routes::of_app(&controller.store, app)?;
                 if let Some(policy) = &mut new.policy
                     && known.is_none()
-                    && !others.is_empty()
                 {
-                    policy.maintenance = others.iter().all(|route| route.policy.maintenance);
+                    policy.maintenance = routes::starts_closed(&controller.store, app)?;
                 }
                 match known {
                     Some(route) => {

@@ -44,7 +44,11 @@ pub(crate) fn of(
                 RouteKind::Http => route.url(controller.http_port, controller.https_port),
                 RouteKind::Tcp => format!("tcp://{}.{domain}:{}", member.app.name, route.port),
             };
-            Some(ComposeAddress { url, target: route.policy.target_port.or(port)? })
+            Some(ComposeAddress {
+                url,
+                target: route.policy.target_port.or(port)?,
+                maintenance: route.policy.maintenance,
+            })
         };
         let recorded = latest.and_then(|latest| latest.services.values().find(|one| one.app == member.app.id));
         let is_recorded = match recorded.map(|one| one.release.as_ref()) {
