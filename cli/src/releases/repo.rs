@@ -13,6 +13,7 @@ use rpc::Client;
 use types::app::App;
 use types::{Fault, units};
 
+use crate::apps::compose::members;
 use crate::data::resource::explain_old_controller;
 use crate::jobs::limit;
 use crate::releases::hold::{note_hold, word};
@@ -181,7 +182,10 @@ pub(crate) fn repo(context: &Context, args: Repo) -> Result<()> {
     connection.webhook_secret.take_if(|_| !shows_secret);
     match context.format {
         Format::Json => term::json(&connection)?,
-        Format::Table => show(&app, &connection),
+        Format::Table => {
+            show(&app, &connection);
+            members::note_held(&controller, &app);
+        }
     }
     match connection.state.error {
         Some(error) if polls => bail!(

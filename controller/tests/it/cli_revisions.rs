@@ -258,13 +258,19 @@ fn the_usual_commands_act_on_all_services() {
     has(&cli.ok("ps --app shop"), &apps);
     has(&cli.ok("info --app shop"), &["revision r1", "shop-worker"]);
     assert_eq!(cli.ok("maintenance on --app shop").lines().filter(|line| line.ends_with(" on")).count(), 3);
+    up(
+        cli,
+        shop("red", &[]) + "  extra: {image: 'box:1', ports: [8080], x-slipway: {routes: [{domain: extra.example}]}}\n",
+    );
+    assert_eq!(cli.ok("info --app shop").matches("(maintenance)").count(), 5);
+    up(cli, shop("red", &[]));
     for command in ["scale --app shop worker=0", "route add x.example --app shop", "run --app shop true"] {
         has(&cli.fails(command), &["runs nothing", "--app: shop-api, shop-web, shop-worker"]);
     }
     let before = apps.map(|app| jobs(world, app));
     cli.ok("restart --app shop");
     assert!(apps.iter().zip(before).all(|(app, before)| jobs(world, app) != before));
-    assert!(cli.json("project ps").as_array().unwrap().iter().all(|service| service["revision"] == 1));
+    assert!(cli.json("project ps").as_array().unwrap().iter().all(|service| service["revision"] == 3));
 }
 
 #[test]
@@ -399,8 +405,12 @@ fn dropped_service_stays_while_the_one_with_its_work_is_held() {
     up(cli, merged.clone());
     cli.ok("project rollback --yes");
     let output = up(cli, merged);
-    assert!(output.contains("stays while service api is held") && !output.contains("slipway rollback v"), "{output}");
+    has(&output, &["stays while service api is held"]);
     assert_eq!(jobs(&cluster.world, "shop-worker").len(), 1);
+    let advice = output.split('`').find_map(|part| part.strip_prefix("slipway rollback v")).unwrap();
+    cli.ok(&format!("rollback v{advice}"));
+    assert_eq!(jobs(&cluster.world, "shop-api").len(), 2);
+    cli.ok("project rollback r1 --yes");
     has(&up(cli, file("jobs: {command: fixed, count: 1}", "")), &["remove shop-worker"]);
 }
 
@@ -413,6 +423,11 @@ fn task_gets_the_volume_of_its_key_and_data_in_the_trash_needs_consent() {
                 api: {image: 'box:1', volumes: ['docs:/docs'], x-slipway: {tasks: {list: {command: ls, volumes: [{name: docs, path: /docs}]}}}}";
     up(cli, file.to_owned());
     assert_eq!(cli.json("task --app shop-api")[0]["volumes"][0]["name"], "shared");
+    let process = "builder: image, processes: {index: {command: work, volumes: [{name: docs, path: /docs}]}}, tasks";
+    up(cli, file.replace("tasks", process));
+    let release = world.client.call(&api::controller::APP_RELEASE, &["shop-api"], &()).unwrap();
+    assert_eq!(release.processes[&"index".parse().unwrap()].volumes[0].name.as_deref(), Some("shared"));
+    up(cli, file.to_owned());
     cli.ok("project up --dry-run --exit-code");
     for (volume, row) in volumes_of(&world.store, &world.client.call(&APP, &["shop-api"], &()).unwrap().id).unwrap() {
         VOLUMES.put(&world.store, &[volume.as_str()], &VolumeHome { blank: false, ..row.value }, None).unwrap();

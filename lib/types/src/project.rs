@@ -72,7 +72,10 @@ impl Revision {
                 let service = revision?.services.get(name)?;
                 Some((&service.app, &service.release))
             });
-            if now != before {
+            // A renamed service is listed by its new name.
+            let is_renamed =
+                now.is_none() && before.is_some_and(|(app, _)| self.services.values().any(|one| one.app == *app));
+            if now != before && !is_renamed {
                 changed.insert(name.as_str());
             }
         }

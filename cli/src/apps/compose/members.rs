@@ -37,3 +37,14 @@ pub(crate) fn need_service(controller: &Client, app: &App) -> Result<()> {
     let text = format!("{} is the own app of project {project}, and runs nothing", app.name);
     Err(invalid(text).hint(format!("name one of its services with --app: {}", apps.join(", "))).into())
 }
+
+/// Name the services that do not run the project's latest files, because they were rolled back.
+pub(crate) fn note_held(controller: &Client, app: &App) {
+    // Only a note depends on this.
+    for service in of(controller, app).unwrap_or_default().iter().filter(|service| service.is_held) {
+        term::note(&format!(
+            "service {} was rolled back, and keeps v{} until its files or settings change",
+            service.service, service.version
+        ));
+    }
+}

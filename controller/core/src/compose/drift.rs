@@ -25,7 +25,8 @@ pub(super) fn parts(old: &Release, new: &Release) -> Vec<String> {
     parts.extend((!secrets.is_empty() || old.files != new.files).then(|| "secrets".into()));
     for kind in old.processes.keys().chain(new.processes.keys()).into_set() {
         let Some((old, new)) = old.processes.get(kind).zip(new.processes.get(kind)) else {
-            parts.push(format!("process type {kind}"));
+            let word = if new.processes.contains_key(kind) { "new" } else { "no" };
+            parts.push(format!("{word} process type {kind}"));
             continue;
         };
         let named = [

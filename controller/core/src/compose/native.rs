@@ -332,6 +332,8 @@ impl<'a> Inputs<'a> {
         let mut counts = BTreeMap::new();
         for kind in processes.keys().chain(own.settings.processes.keys()).chain([&main]).cloned().into_set() {
             let mut settings = own.settings.processes.get(&kind).cloned().unwrap_or_default();
+            let names = settings.volumes.iter_mut().flatten().filter_map(|volume| volume.name.as_mut());
+            names.for_each(|name| self.name_volume(name));
             let is_known = processes.contains_key(&kind);
             let spec = processes.entry(kind.clone()).or_default();
             if kind == main {

@@ -80,6 +80,7 @@ impl Plan {
         for index in [from, to] {
             let is_replaced = |step: &Step| matches!(step, Step::Set(other) | Step::Unset(other) if other.key() == key);
             self.services[index].steps.retain(|(_, step)| !is_replaced(step));
+            self.services[index].change.drift.retain(|part| *part != *key);
         }
         let note = format!("takes over the {key} from {}", self.services[from].change.service);
         let service = &mut self.services[to];

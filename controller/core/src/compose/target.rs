@@ -354,7 +354,7 @@ impl<'a> Inputs<'a> {
         let layer = self.current_image(1).map(|(_, files)| &files.digest);
         let is_off = !member.has_completed() && (kind.as_str() == ONE_SHOT || (member.jobs() == 0 && target.jobs > 0));
         let parts = [
-            (if self.own().build.is_some() { "build" } else { "image" }, is_image_new || is_built_again),
+            (self.code_word(), is_image_new || is_built_again),
             ("command", old.overrides != new.overrides || old.args != new.args),
             (&environment, !variables.is_empty()),
             ("secrets", !secrets.is_empty() || release.files != target.secret_paths),
@@ -380,13 +380,21 @@ impl<'a> Inputs<'a> {
         if differences.is_empty() && is_other { ["settings".into()].into() } else { differences }
     }
 
+    /// The word for a change of the service's code.
+    fn code_word(self) -> &'static str {
+        match (&self.own().build, &self.own().release) {
+            (None, _) => "image",
+            (Some(_), None) => "build",
+            (Some(_), Some(_)) => "code",
+        }
+    }
+
     fn native_differences(self, release: &Release, target: &Target) -> Vec<String> {
         let all = drift::parts(release, &target.release(release.clone()));
         let is_new = target.needs_code || all.first().is_some_and(|part| part == "code");
         let is_new = is_new || release.meta.get(META_BUILD) != target.meta.get(META_BUILD);
         let variables = Vec::from_iter(all.iter().filter_map(|part| part.strip_prefix(VARIABLE)));
-        let mut parts =
-            Vec::from_iter(is_new.then(|| String::from(if self.own().build.is_some() { "build" } else { "image" })));
+        let mut parts = Vec::from_iter(is_new.then(|| String::from(self.code_word())));
         parts.extend((!variables.is_empty()).then(|| environment(&variables)));
         parts.extend(all.iter().filter(|part| *part != "code" && !part.starts_with(VARIABLE)).cloned());
         parts.extend(

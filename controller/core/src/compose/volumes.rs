@@ -63,15 +63,18 @@ impl<'a> Inputs<'a> {
     pub(super) fn name_task_volumes(self, items: &mut [Item]) {
         for item in items {
             let Item::Task(_, task) = item else { continue };
-            for volume in &mut task.volumes {
-                let mount = self.own().volumes.iter().find(|mount| mount.source.as_ref() == Some(&volume.name));
-                if let Some(place) = mount.and_then(|mount| self.volumes.place(mount))
-                    && self.owner(&place.volume) == self.service
-                    && self.member().is_none_or(|member| !member.volumes.contains(&volume.name))
-                {
-                    volume.name = place.volume;
-                }
-            }
+            task.volumes.iter_mut().for_each(|volume| self.name_volume(&mut volume.name));
+        }
+    }
+
+    /// Replace the key of one of the service's mounts with the name of its volume, unless the app has a volume of that name.
+    pub(super) fn name_volume(self, name: &mut String) {
+        let mount = self.own().volumes.iter().find(|mount| mount.source.as_ref() == Some(name));
+        if let Some(place) = mount.and_then(|mount| self.volumes.place(mount))
+            && self.owner(&place.volume) == self.service
+            && self.member().is_none_or(|member| !member.volumes.contains(name))
+        {
+            *name = place.volume;
         }
     }
 

@@ -166,17 +166,17 @@ fn promote(
     }
     let from = observe::cluster(controller, source, None)?;
     check::role(&call.with_params(&[source]), &from, Role::AppRead)?;
+    if from.services().next().is_none() {
+        let error = Fault::NothingToRun.error(format!("there is no project {source:.100} with services"));
+        return Err(error.hint("deploy it first, or name the project with --project-name"));
+    }
     let mut notes = std::collections::BTreeMap::new();
     if project.reuses.is_some() {
-        if let Some((service, _)) =
-            from.services().find(|(service, member)| member.jobs() > 0 && !project.services.contains_key(*service))
-        {
-            let error =
-                Fault::Conflict.error(format!("project {} lacks the service {service} of {source}", call.param(0)));
-            return Err(
-                error.hint("promote the files too, in their directory: slipway project promote --environment NAME")
-            );
-        }
+        let others =
+            from.services().filter(|(service, member)| member.jobs() > 0 && !project.services.contains_key(*service));
+        let lacks =
+            |(service, _)| format!("warning: does not get the service {service}, which only the file of {source} has");
+        notes.insert(types::compose::HOME.to_owned(), Vec::from_iter(others.map(lacks)));
         project.revision =
             projects::latest(&controller.store, source, &from)?.map(|latest| latest.commit).unwrap_or_default();
         // `rebuild` finds the commit there.
