@@ -1,6 +1,6 @@
 //! A project in a real Gitea: merges, previews of all services, and hostile pull requests.
 
-use api::controller::{self as endpoints, Head, HeadStatus};
+use api::controller::{self as endpoints, Connection, Head, HeadStatus};
 use serde_json::{Value, json};
 use testbed::cluster::Options;
 use testbed::scenario::previews::forge::{Forge, REPOSITORY, connection};
@@ -391,4 +391,64 @@ fn cluster_preview_refers_to_another_apps_preview_or_to_that_app() {
     let both = built_with("both", &[("web/a", ""), ("api/a", "")]);
     assert_eq!(Some(both.trim()), list(host, "api")[0].url.as_deref());
     assert_eq!(built_with("one", &[("web/b", "")]).trim(), "http://api.slipway.localhost");
+}
+
+const PAGES: &str = "x-slipway: {variables: {KEY: {generate: hex}}}\nservices:\n  \
+    web: {build: web, ports: [80], environment: {KEY: '${KEY}'}, stop_grace_period: 0s}\n";
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_branch_returns_after_a_rollback_local_files_and_a_promotion() {
+    let host = &crate::single_host();
+    images::import(host, "box:1", &[images::busybox()], &json!({}));
+    let dockerfile = "FROM box:1\nCOPY index.html /www/\nCMD httpd -v -f -p 80 -h /www\n";
+    let files = [
+        ("compose.yaml", PAGES),
+        ("compose.staging.yaml", "services: {}"),
+        ("web/Dockerfile", dockerfile),
+        ("web/index.html", "one"),
+    ];
+    let shop = Shop { host, forge: Forge::start(host, &files), laptop: Laptop::new(host, "shop", "app-admin") };
+    let Shop { forge, laptop, .. } = &shop;
+    let page = |app: &str| get(host, app, "/").body;
+    let resumes_with = |text: &str| {
+        has(&laptop.said("repo --app shop"), &["held"]);
+        laptop.said("repo resume --app shop");
+        testkit::wait_until("the end of the hold", LIMIT, || {
+            let Connection { hold, state, .. } = connection(host, "shop");
+            (hold.is_none() && state.branch?.status == HeadStatus::Deployed).then_some(())
+        });
+        assert_eq!(page("shop-web"), text);
+    };
+    files.iter().for_each(|(name, text)| laptop.write(name, text));
+    laptop.write("token", &forge.token);
+    laptop.said("create shop --no-remote");
+    laptop
+        .said(&format!("repo connect {}/owner/site.git --forge gitea --token --webhook --app shop < token", forge.url));
+    shop.deployed(None, &forge.git(&["rev-parse", "HEAD"]));
+    shop.deployed(None, &forge.push("main", &[("web/index.html", "two")]));
+
+    // The stored files of revisions are sealed with the key that this deletes.
+    let _ = host.slipway(&["secrets", "rotate"]).ok();
+    laptop.said("rollback --app shop");
+    assert_eq!(page("shop-web"), "one");
+    resumes_with("two");
+
+    laptop.write("web/index.html", "local");
+    laptop.said("project up");
+    assert_eq!(page("shop-web"), "local");
+    resumes_with("two");
+
+    laptop.said("project up --environment staging");
+    laptop.said("promote --from shop --to shop-staging --yes");
+    assert_eq!(page("shop-staging-web"), "two");
+    laptop.said("rebuild --no-cache --app shop-staging");
+    assert_eq!(page("shop-staging-web"), "two");
+
+    let follower = laptop.sh("\"$CLIENT\" log --follow -n 0 --app shop > followed 2>&1 & echo $!").ok();
+    testkit::wait_until("a new line", LIMIT, || {
+        page("shop-web");
+        std::fs::read_to_string(laptop.dir.join("followed")).ok().filter(|text| text.contains("web/"))
+    });
+    let _ = laptop.sh(&format!("kill {follower}")).ok();
 }
