@@ -306,6 +306,11 @@ impl Converter<'_> {
                 if !has_files
                     && !self.project.written().any(|other| other.starts_with(source) || source.starts_with(other))
                 {
+                    if name.starts_with("../")
+                        && crate::source::is_in_repository(self.source, &self.project.directory, source)
+                    {
+                        return self.project.refusals.is_empty().then_some(source);
+                    }
                     let text = format!(
                         "{name} is outside the project, and no service writes to it; to copy its files into a volume, add `x-slipway: {{copy: [{name}]}}`"
                     );

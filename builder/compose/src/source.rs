@@ -153,3 +153,13 @@ impl Source for Memory {
         self.variables.get(name).cloned()
     }
 }
+
+/// Whether a path exists in the git repository that has the project's directory.
+pub(crate) fn is_in_repository(source: &dyn Source, directory: &Path, path: &Path) -> bool {
+    let has = |root: &Path| {
+        let inside = source.real_path(path).strip_prefix(source.real_path(root)).map(Path::to_owned);
+        inside.is_ok_and(|inside| !inside.as_os_str().is_empty() && !inside.starts_with(".git"))
+    };
+    let root = || directory.ancestors().find(|above| source.kind(&above.join(".git")).is_some());
+    source.kind(path).is_some() && (source.is_commit() || root().is_some_and(has))
+}

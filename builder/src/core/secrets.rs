@@ -2,14 +2,22 @@
 
 use types::app::{Map, Release};
 use types::compose::ENVIRONMENT;
-use types::stack::{BUILD_CONTEXT, BUILD_TARGET, BUILDER, DOCKERFILE};
+use types::stack::{APP_DIR_SETTING, BUILD_CONTEXT, BUILD_TARGET, BUILDER, DOCKERFILE};
 
 /// Shorter values are not searched for across line breaks: they would match too much.
 const WRAPPED_BYTES_MIN: usize = 8;
 
 /// The settings that choose the Dockerfile and a project's files. They are not secret, and their values are common words of a log.
-const PUBLIC: [&str; 7] =
-    [BUILDER, DOCKERFILE, BUILD_CONTEXT, BUILD_TARGET, ENVIRONMENT, "COMPOSE_FILE", "COMPOSE_PROFILES"];
+const PUBLIC: [&str; 8] = [
+    APP_DIR_SETTING,
+    BUILDER,
+    DOCKERFILE,
+    BUILD_CONTEXT,
+    BUILD_TARGET,
+    ENVIRONMENT,
+    "COMPOSE_FILE",
+    "COMPOSE_PROFILES",
+];
 
 /// Every value that a build's jobs could read, by the label that replaces it.
 #[derive(Debug, Default)]

@@ -300,20 +300,23 @@ impl Files {
         })
     }
 
-    /// A project that was deployed as the environment production keeps that environment's file.
+    /// A project that was deployed as the environment production keeps that environment's files, which lack the override file.
     fn load_as_deployed(&self, context: &Context) -> Result<Project> {
         let plain = self.load()?;
         if self.environment.is_some() || !self.file.is_empty() {
             return Ok(plain);
         }
         let production = Files { environment: Some(PRODUCTION.to_owned()), ..self.clone() }.load();
-        let Some(production) = production.ok().filter(|project| project.files.len() > 1) else { return Ok(plain) };
+        let Some(production) = production.ok().filter(|project| project.files != plain.files) else { return Ok(plain) };
         let controller = context.controller()?;
         let services = controller.call(&endpoints::COMPOSE, &[&plain.name], &()).map_err(explain)?;
         for service in services.iter().filter(|service| service.desired > 0) {
             let app = controller.call(&endpoints::APP, &[service.app.as_str()], &())?;
             if app.meta.get(META_ENVIRONMENT).is_some_and(|environment| environment == PRODUCTION) {
-                term::note(&format!("project {} is the environment production, so its file applies", plain.name));
+                term::note(&format!(
+                    "project {} is the environment production, so it gets compose.production.yaml and no override file",
+                    plain.name
+                ));
                 return Ok(production);
             }
         }

@@ -38,12 +38,14 @@ pub struct Request {
 }
 
 /// The error for keys that cannot be read or honoured.
-fn refusal(findings: &[Finding]) -> ApiError {
+fn refusal(findings: &[Finding], environment: Option<&String>) -> ApiError {
     let lines = Vec::from_iter(findings.iter().map(ToString::to_string));
     let mut hints = Vec::from_iter(findings.iter().filter_map(|finding| finding.hint.as_deref()));
     hints.sort_unstable();
     hints.dedup();
-    hints.push("nothing was changed; edit the file, or replace the key in an override file");
+    let file = environment.map_or_else(|| "an override file".to_owned(), |name| format!("compose.{name}.yaml"));
+    let last = format!("nothing was changed; edit the file, or replace the key in {file}");
+    hints.push(&last);
     Fault::Validation.error(lines.join("\n")).hint(hints.join("\n"))
 }
 
@@ -81,7 +83,11 @@ impl Request {
             findings.refusals.push(project.finding("x-slipway", "cannot use its own variables"));
         }
         let Findings { refusals, notes } = findings.sorted();
-        if refusals.is_empty() { Ok(Request { notes, ..request }) } else { Err(refusal(&refusals)) }
+        if refusals.is_empty() {
+            Ok(Request { notes, ..request })
+        } else {
+            Err(refusal(&refusals, project.environment.as_ref()))
+        }
     }
 
     /// Whether a service builds or mounts local files.

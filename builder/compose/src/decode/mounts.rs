@@ -141,9 +141,12 @@ impl Decoder<'_, '_> {
         let is_socket =
             |path: &str| ["docker.sock", "docker_engine", "podman.sock"].iter().any(|name| path.ends_with(name));
         let is_foreign = written.source.starts_with("\\\\") || (!cfg!(windows) && has_drive(written.source));
+        let is_shared_file = kind == Some(FileKind::File)
+            && written.source.starts_with("..")
+            && crate::source::is_in_repository(self.reader.source, &self.scope.directory, &source);
         if is_socket(written.source) || is_socket(&written.target) {
             keys::refuse(self.reader, field, "there is no Docker socket, and it would give control of the host");
-        } else if is_foreign || !self.is_in_project(&source, field) {
+        } else if is_foreign || !(self.is_in_project(&source, field) || is_shared_file) {
             let may_be_data = !is_foreign && matches!(kind, None | Some(FileKind::Directory));
             if let Some(name) = self.outside_name(written.source, &source, field).filter(|_| may_be_data) {
                 return Ok(MountKind::Outside { source, name });

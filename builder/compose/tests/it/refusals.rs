@@ -82,3 +82,18 @@ fn keys_without_effect_have_notes() {
     assert_eq!(field(&project, "volumes").as_array().unwrap().len(), 1);
     assert_eq!(project.refusals, []);
 }
+
+#[test]
+fn files_of_the_same_repository_are_mounted_from_above_the_project() {
+    let file = crate::web("volumes: ['../conf:/a:ro', '../nginx.conf:/b:ro']");
+    let files = [("deploy/compose.yaml", file.as_str()), ("conf/a", "a"), ("nginx.conf", "b"), (".git/HEAD", "")];
+    let mounted = |files: &[(&str, &str)]| {
+        let source = crate::source(files);
+        let options = compose::Options { working_directory: "/srv/Shop/deploy".into(), ..Default::default() };
+        let project = compose::load(&source, &options).unwrap();
+        let request = compose::client::Request::new(&source, &project, &compose::client::Flags::default()).ok()?;
+        Some(request.project.services["web"].files.clone()?.paths)
+    };
+    assert_eq!(mounted(&files).unwrap(), ["/a", "/b"]);
+    assert_eq!(mounted(&files[..3]), None);
+}
