@@ -67,8 +67,9 @@ impl Request {
         for task in project.services.values_mut().flat_map(|service| service.settings.tasks.values_mut()) {
             task.schedule = calendar::timetable::canonical(&task.schedule);
         }
+        let mut reminders = unused_images(controller, name, &project, &members)?;
         if let Some(source) = project.promotes.clone() {
-            notes = promote(controller, call, (&source, &members), &mut project)?;
+            notes = promote(controller, call, (&source, &members), &mut project, &mut reminders)?;
         }
         for id in project.services.values().flat_map(|service| &service.release) {
             let release = controller.release(id.as_str())?.value;
@@ -91,6 +92,10 @@ impl Request {
         }
         for change in plan.services.iter_mut().map(|service| &mut service.change) {
             change.notes.extend(notes.remove(&change.service).unwrap_or_default());
+            let own = change.service.clone();
+            for (_, text) in reminders.extract_if(.., |(service, _)| *service == own) {
+                change.remind(text);
+            }
         }
         let expected = project.expects.take();
         let id = digest(&project, &cluster);
@@ -121,6 +126,29 @@ fn localized(
     let mut project = asked.clone();
     compose::localize(name, &mut project, cluster, &taken);
     Ok(project)
+}
+
+/// A warning for each managed Redis or MariaDB whose image differs from that of the latest revision. They come in one version.
+fn unused_images(
+    controller: &Controller,
+    name: &str,
+    project: &ComposeProject,
+    cluster: &Cluster,
+) -> Result<Vec<(String, String)>, ApiError> {
+    let mut managed =
+        Vec::from_iter(cluster.services().filter_map(|(service, member)| Some((service, member.database()?.0))));
+    managed.retain(|(_, kind)| *kind != types::datastore::Kind::Postgres.as_str());
+    if managed.is_empty() || project.reuses.is_some() {
+        return Ok(Vec::new());
+    }
+    let Some(latest) = projects::latest(&controller.store, name, cluster)? else { return Ok(Vec::new()) };
+    let before = projects::file(controller, &controller.store, name, latest.number)?.unwrap_or_default();
+    let warning = |(service, kind): (&String, &str)| {
+        let (old, new) = (&before.services.get(service)?.image, &project.services.get(service)?.image);
+        let text = format!("warning: the image {new} has no effect: a managed {kind} has the version of the platform");
+        (old != new).then(|| (service.clone(), text))
+    };
+    Ok(managed.into_iter().filter_map(warning).collect())
 }
 
 /// An earlier client ignores `x-slipway`, so its request would remove those settings and empty the secrets.
@@ -160,6 +188,7 @@ fn promote(
     call: &Call,
     (source, own): (&str, &Cluster),
     project: &mut ComposeProject,
+    reminders: &mut Vec<(String, String)>,
 ) -> Result<std::collections::BTreeMap<String, Vec<String>>, ApiError> {
     if source == call.param(0) {
         return Err(ApiError::invalid("promotes", "must name another project"));
@@ -174,9 +203,10 @@ fn promote(
     if project.reuses.is_some() {
         let others =
             from.services().filter(|(service, member)| member.jobs() > 0 && !project.services.contains_key(*service));
-        let lacks =
-            |(service, _)| format!("warning: does not get the service {service}, which only the file of {source} has");
-        notes.insert(types::compose::HOME.to_owned(), Vec::from_iter(others.map(lacks)));
+        for (service, _) in others {
+            let text = format!("warning: does not get the service {service}, which only the file of {source} has");
+            reminders.push((types::compose::HOME.to_owned(), text));
+        }
         project.revision =
             projects::latest(&controller.store, source, &from)?.map(|latest| latest.commit).unwrap_or_default();
         // `rebuild` finds the commit there.
