@@ -224,6 +224,13 @@ impl Forked {
             let job = steps::command_job(app, &release, &controller.artifacts(&release)?, command);
             Ok(JobSpec { volumes: self.mounts.clone(), release: None, ..job })
         })
+        .map_err(|error| match error.retryable || !self.datastores.is_empty() {
+            true => error,
+            false => {
+                let why = "it runs before the services do, so the only databases that it reaches are managed ones";
+                ApiError { message: format!("{}; {why}", error.message), ..error }
+            }
+        })
     }
 
     /// Let the jobs of `app` reach the copies, also under the names of their services.
