@@ -211,9 +211,10 @@ impl Pipeline<'_> {
                     .hint(error.finding().hint.as_deref().unwrap_or("correct the file")),
             )
         })?;
-        let build = self.options.iter().any(|option| *option != BuildOption::Rebuild);
+        let build = self.options.iter().any(|option| !matches!(option, BuildOption::Rebuild | BuildOption::EndHolds));
         let mut request = Request::new(files, &project, &Flags { build, pull: false }).map_err(in_app)?;
         (request.project.copies_data, request.project.remove_orphans) = (true, true);
+        request.project.ends_holds = self.options.contains(&BuildOption::EndHolds);
         Ok((project, request, options))
     }
 }

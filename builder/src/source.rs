@@ -106,4 +106,6 @@ pub enum BuildOption {
     NoCache,
     /// Fetch the latest version of each buildpack URL.
     UpdateBuildpacks,
+    /// Deploy the services of a project that were rolled back too.
+    EndHolds,
 }

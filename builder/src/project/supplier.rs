@@ -94,6 +94,7 @@ impl Supplier for Receiver<'_> {
         drop(writer);
         written.and_then(|()| archive.rewind()).map_err(failed("pack the files of a service"))?;
         let mut options = self.options.clone();
+        options.remove(&BuildOption::EndHolds);
         options.extend(request.no_cache.then_some(BuildOption::NoCache));
         let build = ServiceBuild {
             app: request.app.clone(),

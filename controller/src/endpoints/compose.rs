@@ -332,7 +332,7 @@ pub(crate) fn down(controller: &Controller, call: &Call) -> Result<ComposePlan, 
 }
 
 fn plan_down(controller: &Controller, call: &Call) -> Result<(ComposeDown, Vec<Finding>), ApiError> {
-    let mut cluster = observe::cluster(controller, call.param(0), None)?;
+    let mut cluster = observe::with_tasks(controller, call.param(0))?;
     cluster.members.retain(|service, _| call.flag("volumes") || service != types::compose::HOME);
     if cluster.members.values().all(|member| !call.by().grant.allows(Role::AppRead, &member.app)) {
         let error = Fault::AppNotFound.error(format!("no app belongs to the Compose project {:.100}", call.param(0)));

@@ -94,10 +94,17 @@ fn resume(controller: &Controller, call: &Call) -> Result<Connection, ApiError> 
     update(controller, call, |app, record| {
         let state = connections::state(&controller.store, record)?;
         let is_replaced = hold(controller, app, record, &state)?.is_some_and(|hold| hold.replaced.is_some());
-        record.resumes += u64::from(is_replaced);
+        record.resumes += u64::from(is_replaced || has_held_service(controller, app)?);
         record.paused_by = None;
         Ok(())
     })
+}
+
+/// Whether the app is the own one of a project with a service that was rolled back.
+fn has_held_service(controller: &Controller, app: &App) -> Result<bool, ApiError> {
+    let Some(project) = types::compose::home_of(app) else { return Ok(false) };
+    let cluster = crate::operations::compose::observe::cluster(controller, project, None)?;
+    Ok(cluster.services().any(|(_, member)| member.is_held()))
 }
 
 fn update(

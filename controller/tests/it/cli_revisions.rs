@@ -144,6 +144,13 @@ fn undo_brings_back_the_tasks_and_the_sleep_that_the_file_had_dropped() {
     has(&cli.fails("project up"), &["removed task report", "the services run revision 1"]);
     cli.write("compose.yaml", first);
     cli.ok("project up --dry-run --exit-code");
+
+    let tasks = || cli.json("task --app shop-web").as_array().unwrap().len();
+    cli.ok("task set own --at @daily --app shop-web -- tidy");
+    has(&cli.ok("project down"), &["its task own is not in the file"]);
+    assert_eq!(tasks(), 1);
+    assert!(!cli.ok("project up").contains("drift"));
+    assert_eq!(tasks(), 2);
 }
 
 #[test]
@@ -158,9 +165,9 @@ fn new_variables_leave_the_file_of_a_held_service_as_it_is() {
     assert_eq!(["COLOUR", "STRIPE"].map(|name| variable(world, "api", name)), ["red", "live"]);
     let plan = cli.ok("project up --dry-run");
     assert!(plan.contains("held shop-api") && !plan.contains("slipway rollback v"), "{plan}");
-    cli.write("compose.staging.yaml", "services: {}");
+    cli.write("compose.staging.yaml", "services: {mail: {image: 'box:1'}}");
     cli.ok("project up --environment staging");
-    cli.ok("promote --from shop-staging --to shop --yes");
+    has(&cli.ok("promote --from shop-staging --to shop --yes"), &["does not get the service mail"]);
     assert_eq!(colours(world), ["blue"; 3]);
     cli.ok("project rollback");
     assert_eq!(colours(world), ["red", "blue", "blue"]);
@@ -328,6 +335,9 @@ fn production_keeps_its_file_without_the_flag() {
     assert_eq!(variable(&cluster.world, "web", "COLOUR"), "red");
     cli.ok("project up --environment production");
     cli.ok("project up --dry-run --exit-code");
+    std::fs::rename(cli.dir.join("compose.production.yaml"), cli.dir.join("compose.override.yaml")).unwrap();
+    cli.ok("project up");
+    assert_eq!(variable(&cluster.world, "web", "COLOUR"), "red");
 }
 
 #[test]
@@ -432,7 +442,33 @@ fn task_gets_the_volume_of_its_key_and_data_in_the_trash_needs_consent() {
     for (volume, row) in volumes_of(&world.store, &world.client.call(&APP, &["shop-api"], &()).unwrap().id).unwrap() {
         VOLUMES.put(&world.store, &[volume.as_str()], &VolumeHome { blank: false, ..row.value }, None).unwrap();
     }
+    up(cli, format!("{file}\n  web: {{image: 'box:1'}}"));
+    cli.ok("delete shop-api --yes");
+    has(&cli.fails("project up"), &["without its earlier data", "slipway undelete shop-api"]);
+    cli.ok("undelete shop-api");
     cli.ok("project down --volumes --yes");
     cli.ok("undelete shop");
     has(&cli.fails("project up"), &["without its earlier data", "slipway undelete shop-api", "--start-empty"]);
+}
+
+#[test]
+fn service_that_runs_once_is_held_with_the_others() {
+    let cluster = cluster();
+    let cli = &cluster.world.cli_as(Role::AppAdmin, &[]);
+    let file = |step: &str, other: &str| {
+        format!(
+            "name: shop\nservices:\n  migrate: {{image: 'box:1', command: migrate, environment: {{STEP: {step}}}}}\n  \
+             api: {{image: 'box:1', environment: {{OTHER: {other}}}, depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}\n"
+        )
+    };
+    up(cli, file("one", "x"));
+    up(cli, file("two", "x"));
+    has(&cli.ok("project rollback"), &["is back, and has not run again"]);
+    has(&up(cli, file("two", "y")), &["held shop-migrate", "completed, held", "deploy shop-api"]);
+    assert_eq!(variable(&cluster.world, "migrate", "STEP"), "one");
+    cli.write("compose.yaml", file("three", "y, BEHAVE: crash"));
+    let output = cli.fails("project up");
+    assert!(output.contains("their work is not undone: migrate") && !output.contains("undone for"), "{output}");
+    has(&up(cli, file("three", "y")), &["has completed"]);
+    assert_eq!(variable(&cluster.world, "migrate", "STEP"), "three");
 }

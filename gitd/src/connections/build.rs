@@ -36,6 +36,7 @@ pub(super) struct Build {
     pub(super) target: Target,
     pub(super) tip: Tip,
     pub(super) is_forced: bool,
+    pub(super) is_resumed: bool,
     pub(super) baseline: Option<Baseline>,
     pub(super) cancel: Cancel,
 }
@@ -176,8 +177,9 @@ impl Build {
         }
         let commit = Commit::keep(workspace, pack, (&[], id), refs)?;
         let goal = Goal::Deploy(Box::new(Changes { is_detached: true, ..Changes::default() }));
-        let result =
-            Started { session, output, lock, options: [].into(), goal, current, phases }.run(commit, Some(branch))?;
+        let ends_holds = self.is_resumed && home_of(&self.parent).is_some();
+        let options = ends_holds.then_some(builder::BuildOption::EndHolds).into_iter().into_set();
+        let result = Started { session, output, lock, options, goal, current, phases }.run(commit, Some(branch))?;
         let Some(error) = result.error else {
             api::barrier::wait(&session.context.user_controller).iter().for_each(|warning| output.warn(warning));
             return Ok(Ending::Deployed);

@@ -191,9 +191,9 @@ impl<'a> Worker<'a> {
                     }
                 }
             }
-            Action::Build { target, tip, is_forced, baseline } => {
+            Action::Build { target, tip, is_forced, is_resumed, baseline } => {
                 let parent = context.app.clone();
-                let build = Build { parent, target, tip, is_forced, baseline, cancel: Cancel::default() };
+                let build = Build { parent, target, tip, is_forced, is_resumed, baseline, cancel: Cancel::default() };
                 self.builds.insert(target, build.cancel.clone());
                 let (Worker { receiver, mailbox, specs, .. }, record) = (&*self, record.clone());
                 let (receiver, mailbox, specs) = (*receiver, *mailbox, *specs);

@@ -143,6 +143,9 @@ pub struct ComposeProject {
     /// Whether a service may move from its data to a new, empty volume or datastore. `deletes_data` allows that too.
     #[serde(skip_serializing_if = "is_default")]
     pub starts_empty: bool,
+    /// Whether the services that were rolled back get the files too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ends_holds: bool,
     /// Whether the services that are deployed stay so when another fails. Otherwise they return to their previous releases.
     #[serde(skip_serializing_if = "is_default")]
     pub keeps_partial: bool,

@@ -82,7 +82,7 @@ pub fn list(cluster: &Cluster, app: &str) -> Vec<PreviewSummary> {
 pub fn push_branch(cluster: &Cluster, app: &App<'_>, branch: &str, files: &[(&str, &str)]) -> (shell::Output, String) {
     let _ = app.git(&["checkout", "--quiet", "-B", branch, "main"]).ok();
     app.change(files);
-    let pushed = app.git(&["push", "slipway", branch]);
+    let pushed = app.git(&["push", "--force", "slipway", branch]);
     assert_eq!(pushed.code, 0, "{pushed}");
     let preview = list(cluster, &app.name).into_iter().find(|one| one.preview.branch == branch).unwrap();
     (pushed, preview.name.to_string())

@@ -434,6 +434,15 @@ fn cluster_branch_returns_after_a_rollback_local_files_and_a_promotion() {
     assert_eq!(page("shop-web"), "one");
     resumes_with("two");
 
+    laptop.said("rollback --app shop-web");
+    shop.deployed(None, &forge.push("main", &[("NOTES.md", "")]));
+    assert_eq!(page("shop-web"), "one");
+    laptop.said("repo resume --app shop");
+    testkit::wait_until("the held service", LIMIT, || {
+        (page("shop-web") == "two" && connection(host, "shop").state.branch?.status == HeadStatus::Deployed)
+            .then_some(())
+    });
+
     laptop.write("web/index.html", "local");
     laptop.said("project up");
     assert_eq!(page("shop-web"), "local");

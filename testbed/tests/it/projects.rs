@@ -215,6 +215,9 @@ fn cluster_managed_redis_gets_the_keys_of_a_server_with_a_password() {
     has(&before, &["(integer) 3002", r#""\xff""#, "ann"]);
     has(&laptop.said("compose up --managed cache --yes"), &["gets a copy"]);
     assert_eq!(laptop.sh("slipway redis cli --app notes-cache -- --no-raw < read").ok(), before);
+    assert!(!laptop.said("compose up --dry-run").contains("has no effect"));
+    laptop.write("compose.yaml", file.replace("redis:7", "redis:6"));
+    has(&laptop.said("compose up --dry-run"), &["the image redis:6 has no effect"]);
 }
 
 #[test]
@@ -345,10 +348,12 @@ fn cluster_preview_ends_although_its_services_share_volumes() {
         let own = services.iter().find(|one| one.service == service).unwrap().app.as_str();
         host.slipway(&["exec", "--app", own, "web", "--", "cat", "/data/index.html"]).ok()
     };
+    assert_eq!(data_in("waiting", &format!("{}# Unchanged.\n", database("db", "")), "db").trim(), "kept");
     assert_eq!(data_in("renamed", &renamed, "store").trim(), "kept");
     let _ = app.git(&["checkout", "--quiet", "main"]).ok();
     app.change(&[("compose.yaml", &renamed)]);
     app.deploy(&[]);
+    assert_eq!(data_in("waiting", &format!("{renamed}# Merged.\n"), "store").trim(), "kept");
     assert_eq!(data_in("older", &database("db", ""), "db").trim(), "kept");
 }
 

@@ -43,8 +43,8 @@ pub(crate) fn note_held(controller: &Client, app: &App) {
     // Only a note depends on this.
     for service in of(controller, app).unwrap_or_default().iter().filter(|service| service.is_held) {
         term::note(&format!(
-            "service {} was rolled back, and keeps v{} until its files or settings change",
-            service.service, service.version
+            "service {} was rolled back, and keeps v{} until its files or settings change, or `slipway repo resume --app {}`",
+            service.service, service.version, app.name
         ));
     }
 }

@@ -52,11 +52,7 @@ impl ServicePlan {
     ) -> Result<Option<Target>, ApiError> {
         let Some(member) = inputs.member() else { return Ok(None) };
         let (Some(current), Some(applied)) = (&member.release, &member.applied) else { return Ok(None) };
-        if member.rolled_back_to.is_none()
-            || !member.is_on()
-            || inputs.project.reuses.is_some()
-            || inputs.cluster.is_resumed
-        {
+        if !member.is_held() || inputs.project.reuses.is_some() || inputs.cluster.is_resumed {
             return Ok(None);
         }
         let mut before = inputs.cluster.clone();

@@ -261,7 +261,8 @@ impl ServicePlan {
                 None => item,
             };
             if current.is_none_or(|current| !item.is_met_by(current)) {
-                let is_stopped = matches!(item, Item::Idle(..)) && member.is_some_and(|member| !member.is_on());
+                let is_stopped =
+                    matches!(item, Item::Idle(..) | Item::Task(..)) && member.is_some_and(|member| !member.is_on());
                 self.change.drift.extend((before.value(&key) == value && !is_stopped).then(|| key.to_string()));
                 self.add(item.phases().1, Step::Set(item), &key);
             }

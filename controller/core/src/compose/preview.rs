@@ -50,6 +50,7 @@ pub fn confine(project: &ComposeProject, preview: &Preview) -> (ComposeProject, 
         revision: project.revision.clone(),
         expects: project.expects.clone(),
         starts_empty: true,
+        ends_holds: project.ends_holds,
         keeps_partial: project.keeps_partial,
         reuses: project.reuses,
         preview_environments: BTreeMap::new(),
@@ -69,7 +70,15 @@ pub fn follow_renames((asked, parent): (&ComposeProject, &Cluster), confined: &m
         let app = in_parent.services[service].settings.app.clone().or_else(|| app_name(name, service).ok());
         let dropped = parent.services().filter(|(other, _)| !asked.services.contains_key(*other));
         let mut named = dropped.filter(|(_, member)| Some(&member.app.name) == app.as_ref());
-        spec.settings.app = named.next().and_then(|(other, _)| Some(own.members.get(other)?.app.name.clone()));
+        let before = named.next().and_then(|(other, _)| own.members.get(other));
+        // The parent may have had the new name since after the preview was made.
+        let model = parent.services().map(|(_, member)| &member.app).find(|one| Some(&one.name) == app.as_ref());
+        let is_copy = |(other, member): &(&String, &super::Member)| {
+            let copied = member.app.preview.as_ref().and_then(|preview| preview.model.as_ref());
+            !asked.services.contains_key(*other) && model.is_some_and(|model| copied == Some(&model.id))
+        };
+        let copy = own.services().find(is_copy).map(|(_, member)| member);
+        spec.settings.app = before.or(copy).map(|member| member.app.name.clone());
     }
 }
 

@@ -74,11 +74,13 @@ pub struct Cluster {
     pub deleted_home: Option<AppName>,
     /// The apps with data in the trash of the request's services that have no other.
     pub deleted: BTreeMap<String, AppName>,
+    /// The services among those whose deleted apps are in the latest revision, so that no file has dropped them.
+    pub missed: BTreeSet<String>,
     /// The resources that a service has used in a revision.
     pub used: BTreeSet<ResourceId>,
     /// The apps of the latest revision.
     pub recorded: BTreeSet<AppId>,
-    /// Whether the request is for a commit that a rollback has replaced. It ends all holds.
+    /// Whether the request ends all holds. One for a commit that a rollback has replaced always does.
     pub is_resumed: bool,
 }
 
@@ -236,6 +238,12 @@ impl Member {
     /// Whether the service has jobs, or gets them on a request.
     pub(super) fn is_on(&self) -> bool {
         self.jobs() > 0 || self.waking().is_some()
+    }
+
+    /// Whether the service was rolled back, and has not been stopped since.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.rolled_back_to.is_some() && (self.is_on() || self.has_completed())
     }
 
     /// Whether the service runs once, and has done so since it was last stopped.

@@ -228,6 +228,9 @@ fn home(name: &str, resolved: &Resolved, cluster: &Cluster) -> Result<Option<Ser
 pub fn down(cluster: &Cluster, removes: bool) -> Plan {
     let retire = |(service, member): (&String, &Member)| {
         let mut own = ServicePlan::new(service, member.app.name.clone(), Some(member));
+        if !removes {
+            own.end_tasks(member);
+        }
         own.retire(cluster, member, !removes);
         own.change.notes.extend((service == HOME).then(|| "has the project's secrets, connection and previews".into()));
         own
@@ -286,8 +289,8 @@ impl ServicePlan {
             let remedy = format!("`slipway undelete {deleted}` brings the data back, unless a new app has that name");
             let description = "would start without its earlier data, which is in the trash".to_string();
             self.change.notes.push(format!("warning: {description}; {remedy}"));
-            // All services were deleted at once, and no file has dropped this one.
-            if cluster.services().next().is_none() {
+            // A file that has dropped it has had the consent.
+            if cluster.services().next().is_none() || cluster.missed.contains(&self.change.service) {
                 self.change.abandons.push(AbandonedData { description, remedy });
             }
         }
@@ -373,6 +376,21 @@ impl ServicePlan {
             .notes
             .push(format!("stops before service {successor} starts, which takes over the volume {volume}"));
         Some((volume.into(), successor))
+    }
+
+    /// Remove the tasks that the file has set, since its next deployment sets them again. Nothing would restore the others.
+    fn end_tasks(&mut self, member: &Member) {
+        let owned = Owned::of(Some(member));
+        for item in &member.items {
+            match item {
+                Item::Task(..) if owned.has(&item.key()) => self.add(Phase::Retire, Step::Unset(item.clone()), ""),
+                Item::Task(name, _) => self.change.notes.push(format!(
+                    "warning: its task {name} is not in the file, and stays; `slipway task remove {name} --app {}` ends it",
+                    member.app.name
+                )),
+                _ => {}
+            }
+        }
     }
 
     fn retire(&mut self, cluster: &Cluster, member: &Member, is_kept: bool) {

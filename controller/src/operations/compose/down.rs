@@ -23,7 +23,7 @@ pub(super) fn step(
 ) -> Result<Duration, ApiError> {
     let Some(group) = down.groups.first() else { return Ok(progress.end()) };
     if progress.0.wait.is_none() {
-        let cluster = observe::cluster(controller, project, None)?;
+        let cluster = observe::with_tasks(controller, project)?;
         for plan in compose::down(&cluster, down.removes).services {
             let service = &plan.change.service;
             // Another app may have become that service since the request.

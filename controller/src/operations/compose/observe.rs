@@ -172,9 +172,6 @@ pub(crate) fn cluster(
         if let Ok(usual) = compose::app_name(name, HOME) {
             cluster.is_name_taken = is_meant(&usual) || named(controller, &usual)?.is_some();
         }
-        if count > 0 {
-            note_trash(store, name, project, &mut cluster)?;
-        }
         cluster.used = projects::of(store, name, &cluster)?.map(|record| record.resources).unwrap_or_default();
         let latest = projects::latest(store, name, &cluster)?.unwrap_or_default();
         if let Some(commit) = project.revision.get(META_COMMIT)
@@ -184,7 +181,11 @@ pub(crate) fn cluster(
             let all = projects::revisions(store, name)?;
             cluster.is_resumed = all.iter().any(|revision| revision.commit.get(META_COMMIT) == Some(commit));
         }
+        cluster.is_resumed |= project.ends_holds;
         cluster.recorded = latest.services.into_values().map(|service| service.app).collect();
+        if count > 0 {
+            note_trash(store, name, project, &mut cluster)?;
+        }
         items::observe(controller, name, project, &mut cluster)?;
     }
     Ok(cluster)
@@ -234,9 +235,20 @@ fn note_trash(
                 apps.push(app);
             }
         }
+        let missed = apps.iter().filter(|app| cluster.recorded.contains(&app.id));
+        cluster.missed = missed.filter_map(|app| is_member(name, app).cloned()).collect();
         cluster.deleted = apps.into_iter().filter_map(|app| Some((is_member(name, &app)?.clone(), app.name))).collect();
     }
     Ok(())
+}
+
+/// The apps of a project with their tasks, for `down`.
+pub(crate) fn with_tasks(controller: &Controller, name: &str) -> Result<Cluster, ApiError> {
+    let mut cluster = cluster(controller, name, None)?;
+    for member in cluster.members.values_mut() {
+        member.items = items::tasks_of(controller, &member.app)?;
+    }
+    Ok(cluster)
 }
 
 pub(super) fn member(controller: &Controller, app: App, is_opened: bool) -> Result<Member, ApiError> {

@@ -69,11 +69,13 @@ pub(super) fn with_state(
         }
     } else {
         let left = list(cluster.services().filter(|(_, member)| is_switched(member)).map(|(service, _)| service));
-        let undone = list(
-            up.switched
-                .iter()
-                .filter(|service| cluster.members.get(*service).is_none_or(|member| !is_switched(member))),
-        );
+        let back =
+            up.switched.iter().filter(|service| cluster.members.get(*service).is_none_or(|one| !is_switched(one)));
+        let (ran, undone): (Vec<_>, Vec<_>) = back.partition(|service| up.completed.contains(*service));
+        let (ran, undone) = (list(ran.into_iter()), list(undone.into_iter()));
+        if !ran.is_empty() {
+            error = error.also(&format!("these services have run to their end, and their work is not undone: {ran}"));
+        }
         if !undone.is_empty() {
             error = error.also(&format!("the deployment was undone for {undone}"));
         }

@@ -57,7 +57,7 @@ pub(crate) fn of(
         };
         all.push(ComposeStatus {
             revision: if is_recorded { latest.map(|latest| latest.number) } else { None },
-            is_held: member.rolled_back_to.is_some() && desired > 0,
+            is_held: member.is_held(),
             service: service.clone(),
             app: member.app.name.clone(),
             state: state.to_owned(),

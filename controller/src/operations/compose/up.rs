@@ -309,7 +309,9 @@ impl Run<'_, '_> {
                         .find(|one| one.new_release == release);
                     if self.up.stage == Stage::Switching && found.as_ref().is_some_and(Deployment::took_effect) {
                         self.up.switched.insert(service.clone());
+                        self.up.completed.extend(member.has_completed().then(|| service.clone()));
                     }
+                    let has_run = found.as_ref().is_none_or(|one| one.progress.command.is_some());
                     match found.filter(|one| one.status != DeploymentStatus::Complete) {
                         Some(_) if self.is_found_to_exit(&service, member, &release)? => {
                             self.up.tried.remove(&service);
@@ -317,6 +319,9 @@ impl Run<'_, '_> {
                         }
                         Some(failed) => {
                             Err(not_deployed(member, self.project.services.get(&service), &failed, version))
+                        }
+                        None if member.has_completed() && member.exit_status().is_none() && !has_run => {
+                            Ok(format!("v{version} is back, and has not run again"))
                         }
                         None if member.has_completed() => Ok(format!("v{version} has completed")),
                         None if member.jobs() == 0 && member.exit_status().is_some() => Err(Fault::DeployFailed

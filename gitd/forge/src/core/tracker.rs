@@ -59,6 +59,8 @@ pub enum Action {
         tip: Tip,
         /// Whether a user asked for it.
         is_forced: bool,
+        /// Whether a user has resumed the branch, which ends the holds of a project's services.
+        is_resumed: bool,
         /// For the branch, the commit that holds it back if other code has replaced it.
         baseline: Option<Baseline>,
     },
@@ -118,6 +120,8 @@ pub struct Tracker {
     snapshot: Snapshot,
     running: BTreeMap<Target, Running>,
     forced: BTreeSet<Target>,
+    /// Whether a user has resumed the branch, and no build of it has ended since.
+    is_resumed: bool,
     /// The earliest times for new attempts of interrupted builds.
     retries: BTreeMap<Target, Instant>,
     /// The results of commits that were replaced while the forge showed them as pending.
@@ -299,6 +303,7 @@ impl Tracker {
             set(head, HeadStatus::Queued, "");
             head.interruptions = 0;
             self.forced.insert(BRANCH);
+            self.is_resumed = true;
         }
     }
 
@@ -369,6 +374,7 @@ impl Tracker {
             Ending::Unchanged(running) => self.rest.baseline = Some(baseline(&built.commit, running.as_deref())),
             _ => {}
         }
+        self.is_resumed &= built.status == HeadStatus::Queued;
         match built.status {
             HeadStatus::Deployed | HeadStatus::Skipped => self.rest.failed = None,
             HeadStatus::Failed => self.rest.failed = Some(failed(built, matches!(ending, Ending::Refused(_)))),
@@ -416,7 +422,8 @@ impl Tracker {
                 self.running.insert(target, Running { tip: tip.clone(), is_cancelled: false });
                 let baseline = self.rest.baseline.clone().filter(|_| target == BRANCH);
                 let is_forced = self.forced.contains(&target);
-                actions.push(Action::Build { target, tip: tip.clone(), is_forced, baseline });
+                let is_resumed = self.is_resumed && target == BRANCH;
+                actions.push(Action::Build { target, tip: tip.clone(), is_forced, is_resumed, baseline });
             }
         }
         actions

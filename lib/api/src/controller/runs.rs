@@ -93,6 +93,8 @@ pub struct ComposeUp {
     pub baseline: Vec<Baseline>,
     /// The services whose release commands have succeeded.
     pub migrated: BTreeSet<String>,
+    /// The services that run once, and have done so.
+    pub completed: BTreeSet<String>,
     /// The services that have got their new releases.
     pub switched: BTreeSet<String>,
     /// The running services that managed resources replace, with their job counts.
