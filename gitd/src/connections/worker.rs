@@ -128,6 +128,14 @@ impl<'a> Worker<'a> {
         };
         let app = receiver.builder.controller.call(&endpoints::APP, &[id], &())?;
         let previews = receiver.builder.controller.call(&endpoints::PREVIEWS, &[id], &())?;
+        if let Some(project) = types::compose::home_of(&app) {
+            let services = receiver.builder.controller.call(&endpoints::COMPOSE, &[project], &()).unwrap_or_default();
+            if let Some(runs) = types::project::summary(&services)
+                && services.iter().all(|service| service.state != "deploying")
+            {
+                self.tracker.observe_services(runs);
+            }
+        }
         let context = context_for(receiver, app);
         self.tracker.resume(&record);
         self.add_learned_keys(&mut record);

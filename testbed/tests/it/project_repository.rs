@@ -435,6 +435,11 @@ fn cluster_branch_returns_after_a_rollback_local_files_and_a_promotion() {
     resumes_with("two");
 
     laptop.said("rollback --app shop-web");
+    laptop.said("repo sync --app shop");
+    testkit::wait_until("the new status", LIMIT, || {
+        let status = forge.api("GET", &format!("{REPOSITORY}/commits/main/status"), &Value::Null);
+        status.to_string().contains("held at earlier code: web").then_some(())
+    });
     shop.deployed(None, &forge.push("main", &[("NOTES.md", "")]));
     assert_eq!(page("shop-web"), "one");
     laptop.said("repo resume --app shop");

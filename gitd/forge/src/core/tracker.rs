@@ -367,6 +367,16 @@ impl Tracker {
         }
     }
 
+    /// Takes the line on what a project's services run now. The deployed commit's status is posted again if that has changed.
+    pub fn observe_services(&mut self, runs: String) {
+        if let Some(head) = self.heads.get_mut(&BRANCH)
+            && head.status == HeadStatus::Deployed
+            && head.runs.as_ref() != Some(&runs)
+        {
+            (head.runs, head.reported) = (Some(runs), None);
+        }
+    }
+
     /// Updates the baseline and the failure of the branch, after a build of one of its commits.
     fn note_result(&mut self, built: &Head, ending: &Ending) {
         match ending {
