@@ -309,7 +309,12 @@ fn stale_variables(controller: &Controller, app: &App, resource: &Resource) -> R
     let Some(release) = &app.release else { return Ok(None) };
     let env = secrets::open(controller, controller.release(release.as_str())?.value)?.env;
     let current = secrets::open_resource(controller, resource.clone())?.env;
-    let differs = current.iter().any(|(name, value)| env.get(name).is_some_and(|own| own != value));
+    // A project's file gives a managed service another host name.
+    let login = |url: &str| url.rsplit_once('@').and_then(|(start, _)| Some(start.split_once("://")?.1.to_owned()));
+    let is_service = app.meta.contains_key(types::compose::META_PROJECT);
+    let is_same =
+        |own: &str, value: &str| own == value || (is_service && login(own).is_some() && login(own) == login(value));
+    let differs = current.iter().any(|(name, value)| env.get(name).is_some_and(|own| !is_same(own, value)));
     let id = &resource.id;
     Ok(differs.then(|| {
         format!("the app's variables differ from those of resource {id}; `slipway resource attach {id}` sets them")
