@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use stdx::IntoTree as _;
 use types::app::Map;
 use types::compose::{ComposeProject, DatastoreSettings};
 use types::datastore::Kind;
@@ -95,7 +96,57 @@ fn mismatch(cluster: &Cluster, resource: &Resource, wanted: &DatastoreSettings) 
         .then(|| format!("warning: its datastore keeps its {parts}, which only `slipway {command}` changes"))
 }
 
+impl<'a> Inputs<'a> {
+    /// A managed service as this one sees it.
+    fn replacement(self, name: &'a str, kind: Kind) -> Replacement<'a> {
+        let resource = self.cluster.members.get(name).and_then(Member::database).map(|(_, resource)| resource);
+        let hosts = names::hosts(self.project, self.service).into_iter().filter(|(_, to)| to.as_str() == name);
+        Replacement {
+            name,
+            service: &self.project.services[name],
+            kind,
+            hosts: hosts.map(|(host, _)| host).collect(),
+            login: resource.and_then(Login::of).unwrap_or_else(Login::planned),
+        }
+    }
+}
+
 impl ServicePlan {
+    /// A resource has one database, so refuse a service that would take it for another. One that uses it already gets a warning.
+    pub(super) fn check_databases(&mut self, inputs: Inputs<'_>, databases: &Databases<'_>) -> Result<(), ApiError> {
+        let Inputs { project, cluster, .. } = inputs;
+        for (name, database) in databases.iter().filter(|(_, database)| database.kind != Kind::Redis) {
+            let named = |service: &str| {
+                Inputs { service, ..inputs }.replacement(name, database.kind).databases_of(&project.services[service])
+            };
+            let (server, own) = (cluster.members.get(*name), named(inputs.service));
+            let configured = inputs.replacement(name, database.kind).own_database();
+            if own.iter().all(|one| Some(one) == configured.as_ref()) {
+                continue;
+            }
+            let mut all = project.services.keys().flat_map(|service| named(service)).into_set();
+            let resource = server.and_then(Member::database).map(|(_, resource)| resource);
+            let is_copied =
+                resource.is_none() && project.copies_data && server.is_some_and(|one| !one.volumes.is_empty());
+            all.extend(configured.filter(|_| is_copied));
+            if all.len() < 2 {
+                continue;
+            }
+            let text = format!(
+                "the managed {name} has one database, which would stand for all of {:.200}",
+                Vec::from_iter(all).join(", ")
+            );
+            let is_known = resource.zip(inputs.member()).is_some_and(|(one, member)| one.apps.contains(&member.app.id));
+            if !is_known && project.reuses.is_none() && cluster.preview().is_none() {
+                return Err(Fault::Validation.error(text).hint(
+                    "give each database a service of its own, whose POSTGRES_DB or MYSQL_DATABASE names it, or leave this one unmanaged",
+                ));
+            }
+            self.change.remind(format!("warning: {text}"));
+        }
+        Ok(())
+    }
+
     /// The steps of a service that is a managed resource. `is_built_with` is whether builds need its variables.
     pub(super) fn replace(
         &mut self,
@@ -151,14 +202,15 @@ impl ServicePlan {
                 "its command and mounted files, such as init scripts, are not used".into(),
             ),
             (own.ports.iter().any(|port| !port.is_private), "its ports are not published".into()),
-            (copies, "stops, and the resource gets a copy of its database; the service's volumes are kept".into()),
+            (copies, "stops, and the resource gets a copy of the database that its variables name, and of no other; the service's volumes are kept".into()),
             (
                 !copies && inputs.member().is_some_and(|member| !member.volumes.is_empty()),
                 "the resource starts empty: the data in the service's volumes is kept, but not copied".into(),
             ),
             (
                 inputs.member().is_some_and(|member| member.jobs() > 0),
-                "if a service fails with the resource, this one runs its image again".into(),
+                "if a service fails with the resource, this one runs its image again, without what was written meanwhile; \
+                 `slipway maintenance on` keeps visitors from writing".into(),
             ),
         ];
         self.change.notes.extend(notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note));
@@ -208,18 +260,11 @@ impl ServicePlan {
     /// `sources` are the services whose variables it refers to.
     pub(super) fn connect(&mut self, inputs: Inputs<'_>, databases: &Databases<'_>, sources: &[&String]) -> (Map, Map) {
         let own = inputs.own();
-        let hosts = names::hosts(inputs.project, inputs.service);
         let mut variables = own.environment.clone();
         let mut secrets = own.secrets.clone();
         for (name, database) in databases {
             let resource = inputs.cluster.members.get(*name).and_then(Member::database).map(|(_, resource)| resource);
-            let replacement = Replacement {
-                name,
-                service: &inputs.project.services[*name],
-                kind: database.kind,
-                hosts: hosts.iter().filter(|(_, to)| to.as_str() == *name).map(|(host, _)| host.clone()).collect(),
-                login: resource.and_then(Login::of).unwrap_or_else(Login::planned),
-            };
+            let replacement = inputs.replacement(name, database.kind);
             let is_referred_to = sources.iter().any(|source| source == name);
             let is_used = is_referred_to || (!replacement.hosts.is_empty() && replacement.is_used_by(own));
             if is_used {

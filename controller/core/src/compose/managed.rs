@@ -134,6 +134,20 @@ enum Part {
 /// The parts of the credentials that were found in a client's variables.
 type Found = BTreeSet<Part>;
 
+/// The keys of the database in a list of `KEY=VALUE`.
+const DATABASE_KEYS: [&str; 3] = ["dbname", "database", "initial catalog"];
+
+/// The database that a connection string names.
+fn database_in(text: &str) -> Option<&str> {
+    if let Some((_, rest)) = text.rsplit_once("@tcp(").or(text.split_once("://")) {
+        return Some(rest.split('?').next()?.rsplit('@').next()?.split_once('/')?.1);
+    }
+    let mut pairs = text.split(if text.contains(';') { ';' } else { ' ' }).filter_map(|pair| pair.split_once('='));
+    pairs
+        .find(|(key, _)| DATABASE_KEYS.contains(&key.trim().to_ascii_lowercase().as_str()))
+        .map(|(_, name)| name.trim())
+}
+
 impl Replacement<'_> {
     /// Whether the client depends on the service or names it as a host.
     pub(super) fn is_used_by(&self, client: &ComposeService) -> bool {
@@ -141,6 +155,21 @@ impl Replacement<'_> {
         let is_word = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
         client.depends_on.contains_key(self.name)
             || texts.any(|text| text.split(|character| !is_word(character)).any(|word| self.is_host(word)))
+    }
+
+    /// The database that the replaced service was configured with, which is the one that is copied.
+    pub(super) fn own_database(&self) -> Option<String> {
+        self.old(Part::Database).into_iter().next()
+    }
+
+    /// The databases in a client's connection strings, apart from those that every server has.
+    pub(super) fn databases_of(&self, client: &ComposeService) -> BTreeSet<String> {
+        let texts = client.environment.values().chain(client.secrets.values()).map(|text| text.trim());
+        let strings = texts.filter(|text| self.connection_string(text, &mut Found::new()).is_some());
+        let own = self.own_database();
+        let is_built_in =
+            |name: &str| ["", "postgres", "template1", "mysql"].contains(&name) && own.as_deref() != Some(name);
+        strings.filter_map(database_in).filter(|name| !is_built_in(name)).map(String::from).collect()
     }
 
     fn is_host(&self, text: &str) -> bool {
@@ -328,7 +357,7 @@ impl Replacement<'_> {
             let part = match key.trim().to_ascii_lowercase().as_str() {
                 "user" | "username" | "user id" | "uid" => Part::User,
                 "password" | "pwd" => Part::Password,
-                "dbname" | "database" | "initial catalog" if self.kind != Kind::Redis => Part::Database,
+                key if DATABASE_KEYS.contains(&key) && self.kind != Kind::Redis => Part::Database,
                 _ => return pair.into(),
             };
             format!("{key}={}", self.new_value(part, found))

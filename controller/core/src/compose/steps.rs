@@ -443,6 +443,7 @@ impl ServicePlan {
                 .notes
                 .push(format!("warning: a command has the value of {name}, where the role app-read can see it"));
         }
+        self.check_databases(inputs, databases)?;
         let (mut variables, secrets) =
             self.connect(inputs, databases, &Vec::from_iter(variables::sources(resolved, inputs.service)));
         let mut owned = Owned::default();

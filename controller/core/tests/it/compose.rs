@@ -637,3 +637,25 @@ fn plan_prints_the_override_that_replaces_a_tls_proxy() {
     assert!(notes("gitlab").contains("serve plain HTTP on port 80") && !notes("gitlab").contains("!reset"));
     assert_eq!(notes("nginx").matches("has no mem_limit, so each job may use 1 GB").count(), 3, "{}", notes("nginx"));
 }
+
+#[test]
+fn managed_service_does_not_stand_for_two_databases() {
+    let outcome = |second: &str| {
+        let services = json!({
+            "db": { "image": "postgres:18", "environment": { "POSTGRES_DB": "shop" } },
+            "api": { "environment": { "URL": "postgres://a:b@db/shop?x=/y" } },
+            "other": { "environment": { "URL": second } },
+        });
+        let mut project = project(&services);
+        project.services.get_mut("db").unwrap().image = "postgres:18".into();
+        project.managed.insert("db".into());
+        plan("shop", &project, &Cluster::default()).map(drop).map_err(|error| error.message)
+    };
+    for same in ["postgres://a:b/c@db:5432/shop", "postgres://db/postgres", "postgres://db", "postgres://far/bills"] {
+        assert_eq!(outcome(same), Ok(()), "{same}");
+    }
+    for other in ["postgres://a:b@db/bills", "host=db dbname=bills", "Server=db;Database=bills;", "a:b@tcp(db:1)/bills"]
+    {
+        assert!(outcome(other).unwrap_err().ends_with("would stand for all of bills, shop"), "{other}");
+    }
+}
