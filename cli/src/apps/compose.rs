@@ -1,6 +1,7 @@
 //! `compose`: deploys the services of Compose files. This reads the files and uploads; the controller plans and takes the steps.
 
 mod export;
+mod from_commits;
 mod habits;
 mod hints;
 pub(crate) mod members;
@@ -284,6 +285,10 @@ fn explain(error: CallError) -> anyhow::Error {
 
 impl Files {
     fn load(&self) -> Result<Project> {
+        self.load_from(&Disk)
+    }
+
+    fn load_from(&self, source: &dyn compose::Source) -> Result<Project> {
         let options = compose::Options {
             working_directory: std::env::current_dir().context("find the working directory")?,
             files: self.file.clone(),
@@ -294,14 +299,18 @@ impl Files {
             environment: self.environment.clone(),
             is_preview: false,
         };
-        compose::load(&Disk, &options).map_err(|error| {
+        compose::load(source, &options).map_err(|error| {
             let hint = error.finding().hint.as_deref().unwrap_or("correct the file, or name another with --file");
             invalid(error.to_string()).hint(hint).into()
         })
     }
 
-    /// A project that was deployed as the environment production keeps that environment's files, which lack the override file.
+    /// A project that commits deploy is read as they are. Any that was deployed as the environment production keeps that environment's files, which lack the override file.
     fn load_as_deployed(&self, context: &Context) -> Result<Project> {
+        if let Some((name, source, environment)) = from_commits::find(context, self.name().ok())? {
+            let environment = self.environment.clone().or(Some(environment));
+            return Files { project_name: Some(name), environment, ..self.clone() }.load_from(&source);
+        }
         let plain = self.load()?;
         if self.environment.is_some() || !self.file.is_empty() {
             return Ok(plain);
