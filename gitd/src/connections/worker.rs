@@ -128,14 +128,7 @@ impl<'a> Worker<'a> {
         };
         let app = receiver.builder.controller.call(&endpoints::APP, &[id], &())?;
         let previews = receiver.builder.controller.call(&endpoints::PREVIEWS, &[id], &())?;
-        if let Some(project) = types::compose::home_of(&app) {
-            let services = receiver.builder.controller.call(&endpoints::COMPOSE, &[project], &()).unwrap_or_default();
-            if let Some(runs) = types::project::summary(&services)
-                && services.iter().all(|service| service.state != "deploying")
-            {
-                self.tracker.observe_services(runs);
-            }
-        }
+        self.observe_project(&app);
         let context = context_for(receiver, app);
         self.tracker.resume(&record);
         self.add_learned_keys(&mut record);
@@ -168,6 +161,20 @@ impl<'a> Worker<'a> {
         let next_report = self.report(&context, &record)?;
         let times = next_report.into_iter().chain(has_ended.then_some(Instant::START));
         Ok(Some(times.fold(self.tracker.next_poll(&record), Instant::min)))
+    }
+
+    /// Tells the tracker what the services of a project run, unless that is changing or cannot be read.
+    fn observe_project(&mut self, app: &types::app::App) {
+        let Some(project) = types::compose::home_of(app) else { return };
+        let controller = &self.receiver.builder.controller;
+        let services = controller.call(&endpoints::COMPOSE, &[project], &()).unwrap_or_default();
+        if let Some(runs) = types::project::summary(&services)
+            && services.iter().all(|service| service.state != "deploying")
+            && let Ok(release) =
+                controller.call_query(&endpoints::APP_RELEASE, &[app.id.as_str()], &[("values", "no")], &())
+        {
+            self.tracker.observe_services(runs, appspec::next_release::running_commit(&release));
+        }
     }
 
     fn add_learned_keys(&self, record: &mut ConnectionRecord) {

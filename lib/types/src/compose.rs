@@ -495,6 +495,9 @@ pub struct ComposeStatus {
     /// The number of the latest revision, if the service runs its release of that.
     #[serde(default, skip_serializing_if = "is_default")]
     pub revision: Option<u64>,
+    /// Whether it runs the code of the latest revision with other settings, as after a rotation of credentials.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_other_settings: bool,
     /// Whether it was rolled back, and stays so until its files or settings change.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_held: bool,

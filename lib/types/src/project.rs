@@ -196,13 +196,20 @@ impl ComposeStatus {
 /// A line that says what the services of a project run.
 #[must_use]
 pub fn summary(services: &[ComposeStatus]) -> Option<String> {
-    let revision = services.iter().find_map(|service| service.revision)?;
+    let mut text = match services.iter().find_map(|service| service.revision) {
+        Some(revision) => format!("revision {revision} runs"),
+        None if services.iter().any(|one| one.is_held || one.has_other_settings) => "changed since".into(),
+        None => return None,
+    };
     let names = |is_meant: &dyn Fn(&ComposeStatus) -> bool| {
         Vec::from_iter(services.iter().filter(|one| is_meant(one)).map(|one| one.service.as_str())).join(", ")
     };
-    let mut text = format!("revision {revision} runs");
-    let others = names(&ComposeStatus::has_other_code);
-    for (label, names) in [("with other code", others), ("held at earlier code", names(&|one| one.is_held))] {
+    let others = |has_its_code: bool| names(&|one| one.has_other_code() && one.has_other_settings == has_its_code);
+    for (label, names) in [
+        ("with other code", others(false)),
+        ("with other settings", others(true)),
+        ("held at earlier code", names(&|one| one.is_held)),
+    ] {
         if !names.is_empty() {
             text = format!("{text}; {label}: {names}");
         }

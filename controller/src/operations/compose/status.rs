@@ -51,12 +51,13 @@ pub(crate) fn of(
             })
         };
         let recorded = latest.and_then(|latest| latest.services.values().find(|one| one.app == member.app.id));
-        let is_recorded = match recorded.map(|one| one.release.as_ref()) {
-            Some(Some(release)) => is_running(controller, member, release)?,
-            found => found.is_some(),
+        let (has_code, is_recorded) = match recorded.map(|one| one.release.as_ref()) {
+            Some(Some(release)) => compare(controller, member, release)?,
+            found => (found.is_some(), found.is_some()),
         };
         all.push(ComposeStatus {
             revision: if is_recorded { latest.map(|latest| latest.number) } else { None },
+            has_other_settings: has_code && !is_recorded,
             is_held: member.is_held(),
             service: service.clone(),
             app: member.app.name.clone(),
@@ -71,13 +72,15 @@ pub(crate) fn of(
     Ok(all)
 }
 
-/// Whether a service has this release, or a copy with the same content, as a restart makes.
-fn is_running(controller: &Controller, member: &Member, id: &ReleaseId) -> Result<bool, ApiError> {
-    let Some(current) = &member.release else { return Ok(false) };
+/// Whether a service has the code of this release, and whether it has all of its content, as also after a restart.
+fn compare(controller: &Controller, member: &Member, id: &ReleaseId) -> Result<(bool, bool), ApiError> {
+    let Some(current) = &member.release else { return Ok((false, false)) };
     if current.id == *id {
-        return Ok(true);
+        return Ok((true, true));
     }
-    let Some(release) = RELEASES.get(&controller.store, &[id.as_str()])?.map(|row| row.value) else { return Ok(false) };
-    Ok((&release.artifacts, &release.env, &release.files, &release.processes)
-        == (&current.artifacts, &current.env, &current.files, &current.processes))
+    let Some(row) = RELEASES.get(&controller.store, &[id.as_str()])? else { return Ok((false, false)) };
+    let (release, has_code) = (&row.value, row.value.artifacts == current.artifacts);
+    let has_settings =
+        (&release.env, &release.files, &release.processes) == (&current.env, &current.files, &current.processes);
+    Ok((has_code, has_code && has_settings))
 }

@@ -367,12 +367,11 @@ impl Tracker {
         }
     }
 
-    /// Takes the line on what a project's services run now. The deployed commit's status is posted again if that has changed.
-    pub fn observe_services(&mut self, runs: String) {
-        if let Some(head) = self.heads.get_mut(&BRANCH)
-            && head.status == HeadStatus::Deployed
-            && head.runs.as_ref() != Some(&runs)
-        {
+    /// Takes the line on what a project's services run now, and the commit of that revision. The deployed commit's status is posted again if that has changed.
+    pub fn observe_services(&mut self, runs: String, commit: Option<&str>) {
+        let Some(head) = self.heads.get_mut(&BRANCH).filter(|head| head.status == HeadStatus::Deployed) else { return };
+        let runs = if commit == Some(&head.commit) { runs } else { format!("since replaced by other files; {runs}") };
+        if head.runs.as_ref() != Some(&runs) {
             (head.runs, head.reported) = (Some(runs), None);
         }
     }
