@@ -145,6 +145,16 @@ fn announce_returns(task: &Task<'_>, objects: &[BackupObject]) -> Result<()> {
 /// Refuse, before anything is changed, a restore that would stop halfway.
 fn check(task: &Task<'_>, app: &App, ids: &BTreeSet<String>, has_time: bool) -> Result<()> {
     let store = &task.options.store;
+    let is_running = ids.contains(app.id.as_str())
+        && APPS.get(store, &[app.id.as_str()])?.is_some_and(|row| row.value.release.is_some());
+    if let Some(project) = types::compose::home_of(app).filter(|_| is_running) {
+        let text = format!("{} is the own app of project {project}, and has none of its data", app.name);
+        return Err(ApiError::new(Code::Conflict, text).hint(format!(
+            "restore each app that `slipway project ps --project-name {project}` lists, and a managed database with `{}`\n\
+             `slipway project rollback` takes the code back",
+            in_place(Kind::Postgres)
+        )));
+    }
     if !has_time {
         let error = ApiError::new(Code::Conflict, format!("app {} exists, so its restore needs a time", app.name));
         return Err(error.hint("add --at TIME; `slipway backups list` lists the backups"));
