@@ -232,6 +232,19 @@ pub(super) fn wanted(settings: &ServiceSettings, main: &ProcessType, is_image: b
     Ok(items)
 }
 
+/// Whether an item is a guarded route for requests that reach the same jobs without a guard now. It must precede the code that it guards.
+fn closes_requests(item: &Item, member: &Member) -> bool {
+    let Item::Route(wanted) = item else { return false };
+    let routes = member.items.iter().filter_map(|item| if let Item::Route(route) = item { Some(route) } else { None });
+    let same =
+        routes.filter(|route| (route.kind, &route.domain, route.port) == (wanted.kind, &wanted.domain, wanted.port));
+    let serving = same.filter(|route| wanted.path.starts_with(&route.path)).max_by_key(|route| route.path.len());
+    let is_private = |route: &RouteSettings| Audience::of_policy(&route.policy).is_private();
+    is_private(wanted)
+        && serving
+            .is_some_and(|route| route.process == wanted.process && (route.path != wanted.path || !is_private(route)))
+}
+
 impl ServicePlan {
     /// Add the steps that give the app these items, and take away those that the file has stopped naming. `owned` gets their keys.
     pub(super) fn set_items(
@@ -264,7 +277,8 @@ impl ServicePlan {
                 let is_stopped =
                     matches!(item, Item::Idle(..) | Item::Task(..)) && member.is_some_and(|member| !member.is_on());
                 self.change.drift.extend((before.value(&key) == value && !is_stopped).then(|| key.to_string()));
-                self.add(item.phases().1, Step::Set(item), &key);
+                let is_guard = member.is_some_and(|member| closes_requests(&item, member));
+                self.add(if is_guard { Phase::Prepare } else { item.phases().1 }, Step::Set(item), &key);
             }
         }
         for (key, item) in actual.into_iter().filter(|(key, item)| before.has(key) && !is_reset(item)) {
@@ -299,6 +313,18 @@ impl ServicePlan {
             self.add(item.phases().0, Step::Unset(item.clone()), &format!("no {key}"));
         }
         Ok(())
+    }
+
+    /// Leave a dropped service its guarded paths wherever it keeps their domain, as it does in the trash. It would return without them.
+    pub(super) fn keep_guarded_paths(&mut self, member: &Member, is_kept: bool) {
+        let unset = |(_, step): &(Phase, Step)| if let Step::Unset(item) = step { Some(item.key()) } else { None };
+        let removed = self.steps.iter().filter_map(unset).into_set();
+        self.steps.retain(|(_, step)| {
+            let Step::Unset(Item::Route(route)) = step else { return true };
+            let domain = Item::Route(Box::new(RouteSettings { path: String::new(), ..(**route).clone() })).key();
+            let stays = member.items.iter().any(|item| item.key() == domain) && !(is_kept && removed.contains(&domain));
+            route.path.is_empty() || !stays || !Audience::of_policy(&route.policy).is_private()
+        });
     }
 
     pub(super) fn keep_guards(&mut self, wanted: Item, actual: &Item, before: &Owned) -> Item {

@@ -7,9 +7,10 @@ use alloc::vec::Vec;
 
 use stdx::IntoTree as _;
 use types::app::{App, Map};
+use types::audience::{Audience, AudienceSettings};
 use types::compose::{
     Builder, ComposeProject, ComposeService, DatastoreSettings, META_ENVIRONMENT, META_HOSTS, ProcessSettings,
-    ServiceSettings, home_of, hosts,
+    RouteSettings, ServiceSettings, home_of, hosts,
 };
 use types::preview::Preview;
 use types::provider::Resource;
@@ -82,6 +83,20 @@ pub fn follow_renames((asked, parent): (&ComposeProject, &Cluster), confined: &m
     }
 }
 
+/// A preview has one URL in place of a service's routes, so that gets the guards of any of them.
+fn with_route_guards(mut own: AudienceSettings, routes: &[RouteSettings]) -> AudienceSettings {
+    let policies = routes.iter().filter(|route| route.port == 0 && !route.policy.public).map(|route| &route.policy);
+    for policy in policies.filter(|policy| Audience::of_policy(policy).is_private()) {
+        if policy.login {
+            own.login = Some(true);
+        }
+        own.password_sha256 = own.password_sha256.take().or(policy.password_sha256.clone());
+        own.allow = own.allow.take().or((!policy.allow.is_empty()).then(|| policy.allow.clone()));
+        own.deny = own.deny.take().or((!policy.deny.is_empty()).then(|| policy.deny.clone()));
+    }
+    own
+}
+
 fn confine_service(service: &mut ComposeService, preview: &Preview) -> Vec<&'static str> {
     let old = core::mem::take(&mut service.settings);
     let http = ports::http_port(service).map(|port| port.target);
@@ -112,7 +127,7 @@ fn confine_service(service: &mut ComposeService, preview: &Preview) -> Vec<&'sta
         datastores: old.datastores.into_iter().map(single).collect(),
         url: has_domain.then_some(true).or(old.url),
         routes: Vec::new(),
-        visitors: old.visitors,
+        visitors: with_route_guards(old.visitors, &old.routes),
         processes: old.processes.into_iter().map(|(kind, process)| (kind, confine_process(process))).into_map(),
         autoscale: None,
         idle_s: None,

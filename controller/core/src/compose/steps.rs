@@ -116,6 +116,7 @@ pub fn plan(name: &str, written: &ComposeProject, cluster: &Cluster) -> Result<P
             let is_shared = is_shared(member, &plan, cluster, &targets);
             // A later rollback may need the app again.
             let is_kept = project.reuses.is_some() || (member.holds_data() && (is_shared || !project.deletes_data));
+            own.keep_guarded_paths(member, is_kept);
             own.retire(cluster, member, is_kept);
             if is_kept && member.holds_data() {
                 let why = if is_shared {
