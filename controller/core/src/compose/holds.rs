@@ -2,6 +2,7 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use types::ApiError;
 use types::app::{Map, Release};
@@ -10,9 +11,12 @@ use types::compose::META_BUILD;
 use super::datastores::Databases;
 use super::managed::Login;
 use super::schedule::{Phase, Plan, ServicePlan, Step};
-use super::state::is_long_running;
+use super::state::{Member, is_long_running};
 use super::target::{Inputs, Target};
 use super::variables::{Resolved, has_reference};
+
+/// A shorter value may be a part of another by chance.
+const PART_BYTES_MIN: usize = 6;
 
 impl Step {
     /// Whether a held service takes it. Its release keeps the datastores, names, ports and counts that it has.
@@ -38,6 +42,9 @@ impl ServicePlan {
             *self = held;
             return Ok(kept);
         }
+        if self.deploys() && inputs.project.reuses.is_none() && inputs.member().is_some_and(Member::is_held) {
+            self.change.notes.push("was rolled back, and this ends its hold".into());
+        }
         self.find_abandoned(inputs, context.0, &target);
         Ok(target)
     }
@@ -57,7 +64,16 @@ impl ServicePlan {
         }
         let mut before = inputs.cluster.clone();
         let own = before.members.get_mut(inputs.service).expect("the service has an app");
-        let now = as_of_now(inputs, applied, current, wanted);
+        let mut now = as_of_now(inputs, applied, current, wanted);
+        let mut withheld = Vec::new();
+        for (name, new) in wanted.env.iter().filter(|(_, new)| is_from_own_app(inputs, new)) {
+            if let Some(old) = now.env.get_mut(name)
+                && old != new
+            {
+                old.clone_from(new);
+                withheld.extend((current.env.get(name) != Some(new)).then_some(name.as_str()));
+            }
+        }
         self.lacks_process =
             applied.processes.keys().any(|kind| is_long_running(kind) && !current.processes.contains_key(kind));
         // That release would bring back the earlier values of the project's variables.
@@ -81,11 +97,30 @@ impl ServicePlan {
         }
         self.change
             .remind(format!("was rolled back, and keeps v{} until its files or settings change{end}", current.version));
+        if !withheld.is_empty() {
+            self.change.remind(format!(
+                "warning: keeps its earlier {:.200} while it is held; `slipway env set NAME=- --app {}` changes one",
+                withheld.join(", "),
+                self.change.app
+            ));
+        }
         if let Some((_, spec)) = member.process() {
             target.spec = spec.clone();
         }
         Ok(Some(target))
     }
+}
+
+/// Whether a value has a config variable of the project's own app. A commit's `${NAME}` is replaced before it gets here, unless the
+/// file declares that variable, so a new value is all that tells such a change from one of the file.
+fn is_from_own_app(inputs: Inputs<'_>, value: &str) -> bool {
+    let variables =
+        inputs.cluster.home().and_then(|home| home.release.as_ref()).into_iter().flat_map(|release| &release.env);
+    let mut undeclared = variables
+        .filter(|(name, _)| !inputs.written.variables.contains_key(*name) && !crate::preview::is_setting(name));
+    !inputs.project.revision.is_empty()
+        && undeclared
+            .any(|(_, own)| !own.is_empty() && (own == value || (own.len() >= PART_BYTES_MIN && value.contains(own))))
 }
 
 /// The release that a service was rolled back from, with the differences that are no change of the file, such as the values of
