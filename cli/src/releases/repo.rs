@@ -354,7 +354,9 @@ fn show(app: &App, connection: &Connection) {
     term::table(&["BRANCH", "COMMIT", "STATUS", ""], &rows);
     note_hold(app, connection);
     if has_api && app.previews.is_none() {
-        term::note("`slipway previews on` gives each pull request a preview");
+        term::note(
+            "`slipway previews on`, or `x-slipway.previews` in a project's file, gives each pull request a preview",
+        );
     } else if has_api && settings.bots.is_none() {
         term::note(
             "warning: the previews of bots' pull requests get variables and data without a review; \

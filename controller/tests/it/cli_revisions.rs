@@ -200,7 +200,7 @@ fn service_that_was_rolled_back_is_held_until_its_own_settings_change() {
     has(&up(cli, unrelated), &["held shop-web", "until its files or settings change", "deploy shop-api"]);
     assert_eq!(colours(world), ["blue", "red", "blue"]);
     has(&cli.ok("project ps"), &["running, held"]);
-    up(cli, shop("blue", &[("WEB: x", "WEB: fixed")]));
+    has(&up(cli, shop("blue", &[("WEB: x", "WEB: fixed")])), &["this ends its hold"]);
     assert_eq!((variable(world, "web", "COLOUR"), variable(world, "web", "OWN")), ("blue".into(), "1".into()));
 }
 
@@ -471,4 +471,29 @@ fn service_that_runs_once_is_held_with_the_others() {
     assert!(output.contains("their work is not undone: migrate") && !output.contains("undone for"), "{output}");
     has(&up(cli, file("three", "y")), &["has completed"]);
     assert_eq!(variable(&cluster.world, "migrate", "STEP"), "three");
+}
+
+#[test]
+fn guard_of_a_route_precedes_its_code_and_returns_with_its_service() {
+    let cluster = cluster();
+    let cli = &cluster.world.cli_as(Role::AppAdmin, &[]);
+    let file = |colour: &str, routes: &str| {
+        shop(colour, &[("[api]\n    x-slipway: {", &format!("[api]\n    x-slipway: {{routes: [{routes}], "))])
+    };
+    up(cli, file("red", "{domain: a.example}, {domain: b.example}"));
+    let guard = "policy: {allow: [192.0.2.1]}";
+    let routes =
+        format!("{{domain: a.example}}, {{domain: a.example, path: /staff, {guard}}}, {{domain: b.example, {guard}}}");
+    let output = up(cli, file("blue", &routes));
+    has(output.split("web: deploying").next().unwrap(), &["applied route a.example/staff", "applied route b.example"]);
+    has(&output, &["web: deploying"]);
+
+    let guards = || {
+        let routes = cluster.world.client.call(&api::controller::ROUTES, &["shop-web"], &()).unwrap();
+        routes.iter().filter(|route| !route.policy.allow.is_empty()).count()
+    };
+    assert_eq!(guards(), 2);
+    up(cli, shop("blue", &[]).split("  web:").next().unwrap().to_owned());
+    cli.ok("undelete shop-web");
+    assert_eq!(guards(), 2);
 }

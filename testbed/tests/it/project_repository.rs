@@ -394,7 +394,7 @@ fn cluster_preview_refers_to_another_apps_preview_or_to_that_app() {
 }
 
 const PAGES: &str = "x-slipway: {variables: {KEY: {generate: hex}}}\nservices:\n  \
-    web: {build: web, ports: [80], environment: {KEY: '${KEY}'}, stop_grace_period: 0s}\n";
+    web: {build: web, ports: [80], environment: {KEY: '${KEY}', MAIL: '${MAIL:-none}'}, stop_grace_period: 0s}\n";
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
@@ -420,6 +420,13 @@ fn cluster_branch_returns_after_a_rollback_local_files_and_a_promotion() {
         });
         assert_eq!(page("shop-web"), text);
     };
+    let shows_status = |text: &str| {
+        laptop.said("repo sync --app shop");
+        testkit::wait_until(text, LIMIT, || {
+            let status = forge.api("GET", &format!("{REPOSITORY}/commits/main/status"), &Value::Null);
+            status.to_string().contains(text).then_some(())
+        });
+    };
     files.iter().for_each(|(name, text)| laptop.write(name, text));
     laptop.write("token", &forge.token);
     laptop.said("create shop --no-remote");
@@ -435,12 +442,10 @@ fn cluster_branch_returns_after_a_rollback_local_files_and_a_promotion() {
     resumes_with("two");
 
     laptop.said("rollback --app shop-web");
-    laptop.said("repo sync --app shop");
-    testkit::wait_until("the new status", LIMIT, || {
-        let status = forge.api("GET", &format!("{REPOSITORY}/commits/main/status"), &Value::Null);
-        status.to_string().contains("held at earlier code: web").then_some(())
-    });
+    shows_status("held at earlier code: web");
     shop.deployed(None, &forge.push("main", &[("NOTES.md", "")]));
+    laptop.said("env set MAIL=new-secret --app shop");
+    has(&laptop.said("rebuild --app shop"), &["held shop-web", "keeps its earlier MAIL"]);
     assert_eq!(page("shop-web"), "one");
     laptop.said("repo resume --app shop");
     testkit::wait_until("the held service", LIMIT, || {
@@ -451,6 +456,8 @@ fn cluster_branch_returns_after_a_rollback_local_files_and_a_promotion() {
     laptop.write("web/index.html", "local");
     laptop.said("project up");
     assert_eq!(page("shop-web"), "local");
+    assert_eq!(laptop.inside("shop-web", "echo -n $MAIL").ok(), "new-secret");
+    shows_status("replaced by other files");
     resumes_with("two");
 
     laptop.said("project up --environment staging");
@@ -458,6 +465,15 @@ fn cluster_branch_returns_after_a_rollback_local_files_and_a_promotion() {
     assert_eq!(page("shop-staging-web"), "two");
     laptop.said("rebuild --no-cache --app shop-staging");
     assert_eq!(page("shop-staging-web"), "two");
+
+    let directory = testkit::TempDir::new("backups");
+    let _ = host.slipway(&["backups", "setup", directory.path().to_str().unwrap(), "--drill-every", "0"]).ok();
+    let _ = host.slipway(&["backups", "create"]).ok();
+    let now = os::clock::wall().to_string();
+    has(
+        &host.slipway(&["backups", "restore", "--app", "shop", "--at", &now, "--yes"]).failed(),
+        &["has none of its data"],
+    );
 
     let follower = laptop.sh("\"$CLIENT\" log --follow -n 0 --app shop > followed 2>&1 & echo $!").ok();
     testkit::wait_until("a new line", LIMIT, || {

@@ -337,6 +337,14 @@ fn cluster_preview_ends_although_its_services_share_volumes() {
             "{file}  {name}: {{image: 'box:1', command: httpd -f -p 80 -h /data, ports: [80], stop_grace_period: 0s, volumes: [/data]{more}}}\n"
         )
     };
+    let tool =
+        database("tool", ", x-slipway: {url: false, routes: [{domain: tool.example, policy: {allow: [203.0.113.7]}}]}");
+    push_branch(host, &app, "tool", &[("compose.yaml", &tool)]);
+    let urls = list(host, "stack").remove(0).urls;
+    let status = |service: &str| get(host, urls[service].split(['/', ':', '.']).nth(3).unwrap(), "/").status;
+    assert_eq!((status("tool"), status("api")), (403, 404));
+    let _ = app.git(&["push", "slipway", "--delete", "tool"]).ok();
+
     let _ = app.git(&["checkout", "--quiet", "main"]).ok();
     app.change(&[("compose.yaml", &database("db", ""))]);
     app.deploy(&[]);

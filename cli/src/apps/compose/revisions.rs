@@ -121,8 +121,10 @@ pub(crate) fn rollback(context: &Context, project: &str, wanted: Option<&str>, d
         })?,
         None => previous(&controller, project, &revisions)?,
     };
-    let title =
-        revisions.first().map(|current| format!("Rolling back {project} from r{} to r{target}", current.number));
+    let title = revisions.first().map(|current| match current.number == target {
+        true => format!("Taking the services of {project} back to r{target}"),
+        false => format!("Rolling back {project} from r{} to r{target}", current.number),
+    });
     if deploy(context, controller, project, (Reuse::Rollback(target), title), dry_run)? {
         term::note("data is not rolled back; each service that went back is held until its files or settings change");
     }
