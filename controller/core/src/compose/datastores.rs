@@ -128,7 +128,9 @@ impl ServicePlan {
             let resource = server.and_then(Member::database).map(|(_, resource)| resource);
             let is_copied =
                 resource.is_none() && project.copies_data && server.is_some_and(|one| !one.volumes.is_empty());
-            all.extend(configured.filter(|_| is_copied));
+            if is_copied {
+                all.extend(configured);
+            }
             if all.len() < 2 {
                 continue;
             }

@@ -147,7 +147,7 @@ fn check(task: &Task<'_>, app: &App, ids: &BTreeSet<String>, has_time: bool) -> 
     let store = &task.options.store;
     let is_running = ids.contains(app.id.as_str())
         && APPS.get(store, &[app.id.as_str()])?.is_some_and(|row| row.value.release.is_some());
-    if let Some(project) = types::compose::home_of(app).filter(|_| is_running) {
+    if is_running && let Some(project) = types::compose::home_of(app) {
         let text = format!("{} is the own app of project {project}, and has none of its data", app.name);
         return Err(ApiError::new(Code::Conflict, text).hint(format!(
             "restore each app that `slipway project ps --project-name {project}` lists, and a managed database with `{}`\n\
