@@ -76,10 +76,16 @@ impl StoreStatus {
         }
     }
 
+    /// Returns the awaited voters, if there are any.
+    #[must_use]
+    pub fn awaited_names(&self) -> Option<String> {
+        (!self.awaited.is_empty()).then(|| self.awaited.join(", "))
+    }
+
     /// Returns the awaited voters that a voter should wait for before it leaves.
     #[must_use]
     pub fn awaited_before_leaving(&self, host: &str) -> Option<String> {
-        (!self.awaited.is_empty() && self.voters.iter().any(|voter| voter == host)).then(|| self.awaited.join(", "))
+        if self.voters.iter().any(|voter| voter == host) { self.awaited_names() } else { None }
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use api::cell::{HOSTS, LEDGERS, PRESENCE};
+use api::overview::StoreStatus;
 use api::trust::{self, RESTING, SUBNETS};
 use cli::Context;
 use cli::support::barrier::await_hosts;
@@ -28,7 +29,7 @@ pub(super) use hostd::drain::change;
 /// Quarantine of a removed host's subnet: longer than any client caches an address in it.
 const QUARANTINE: Duration = Duration::from_secs(600);
 
-/// Time for which a removal waits for a new member of the store to vote. One that has caught up does so within three seconds.
+/// Time for which a command waits for a new member of the store to vote. One that has caught up does so within three seconds.
 const PROMOTION_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) fn store(config: &Config) -> StoreClient {
@@ -157,15 +158,23 @@ pub(super) fn tags(context: &Context, config: &Config, host: &str, tags: &[Strin
     Ok(())
 }
 
-/// Waits until new members of the store vote, if `host` is a voter. They serve before that, so they look ready.
-fn await_voters(config: &Config, host: &str) -> Result<()> {
-    let awaited = || api::overview::store(&config.run_dir).map(|store| store.awaited_before_leaving(host));
+/// Waits for a short time until `awaited` names no member of the store. Returns those that it still names.
+pub(super) fn await_promotion(
+    config: &Config,
+    awaited: impl Fn(&StoreStatus) -> Option<String>,
+) -> Result<Option<String>> {
+    let awaited = || api::overview::store(&config.run_dir).map(|store| awaited(&store));
     if config.store.is_some()
         || os::clock::wait_for(PROMOTION_WAIT, || matches!(awaited(), Ok(None)).then_some(())).is_some()
     {
-        return Ok(());
+        return Ok(None);
     }
-    let Some(members) = awaited()? else { return Ok(()) };
+    Ok(awaited()?)
+}
+
+/// Waits until new members of the store vote, if `host` is a voter. They serve before that, so they look ready.
+fn await_voters(config: &Config, host: &str) -> Result<()> {
+    let Some(members) = await_promotion(config, |store| store.awaited_before_leaving(host))? else { return Ok(()) };
     let error = Fault::QuorumAtRisk.error(format!("{members} cannot vote in the store yet, so it still needs {host}"));
     bail!(error.hint("try again when `slipway status` no longer says so, or add --force"))
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use api::controller as controller_api;
 use api::host::HostStatus;
+use api::overview::StoreStatus;
 use cli::support::{failure, term};
 use hostd::bootstrap::is_everywhere;
 use hostd::config::Config;
@@ -76,7 +77,20 @@ pub(crate) fn start(config: &Config, wait: bool) -> Result<()> {
         let took = term::duration(os::clock::now().since(began));
         term::note(&format!("host {} started in {took} (pid {})", status.host.id, status.pid));
     }
-    if wait { wait_for_system(config) } else { Ok(()) }
+    if wait {
+        wait_for_system(config)?;
+        wait_for_voters(config);
+    }
+    Ok(())
+}
+
+/// Waits until the store has the voters that its size calls for. A new host serves before it votes.
+fn wait_for_voters(config: &Config) {
+    if let Ok(Some(hosts)) = members::await_promotion(config, StoreStatus::awaited_names) {
+        term::note(&format!(
+            "warning: {hosts} cannot vote in the store yet, so it survives fewer lost hosts; see `slipway status`"
+        ));
+    }
 }
 
 /// Whether a process runs the same file as this command, and not one that an upgrade has replaced.

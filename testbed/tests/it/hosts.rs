@@ -165,6 +165,8 @@ fn removal_waits_for_new_voters(host: &Cluster, leaving: &str) {
         store.call(&add, &[], &serde_json::json!({ "peerURLs": ["https://127.0.0.1:9"], "isLearner": true })).unwrap();
     testkit::wait_until("four voters", SOON, || host.slipway(&["status"]).stdout.contains("; 4 vote").then_some(()));
     assert!(host.slipway(&["status"]).stdout.contains("127.0.0.1:9 cannot vote yet"));
+    let started = host.slipway(&["host", "start", "--wait"]);
+    assert!(started.code == 0 && started.stderr.contains("127.0.0.1:9 cannot vote"), "{started}");
     let refused = host.slipway(&["host", "remove", leaving]).failed();
     assert!(refused.contains("(quorum_at_risk)"), "{refused}");
     store_client::maintenance::remove(&store, serde_json::from_value(added["member"]["ID"].clone()).unwrap()).unwrap();
@@ -176,6 +178,8 @@ fn cluster_lets_a_host_go_and_not_come_back() {
         return;
     }
     let mut hosts = Hosts::start(4);
+    let store = hosts.hosts[3].json(&["status"])["store"].clone();
+    assert_eq!(store["voters"].as_array().map(Vec::len), Some(3), "a started host has waited for the voters: {store}");
     let name =
         |hosts: &Hosts, at: usize| hosts.hosts[at].json(&["host", "status"])["host"]["id"].as_str().unwrap().to_owned();
     let (second, third) = (name(&hosts, 1), name(&hosts, 2));
