@@ -25,6 +25,7 @@ pub mod job;
 pub mod limit;
 pub mod listening;
 pub mod network;
+pub mod path_group;
 pub mod readiness;
 pub mod secret;
 pub mod stack;
