@@ -43,4 +43,5 @@ pub mod sleep;
 pub mod standby;
 pub mod trash;
 pub mod validate;
+pub mod verdict;
 pub mod volume_move;

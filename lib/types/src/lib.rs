@@ -25,6 +25,7 @@ pub mod host_loss;
 pub mod login;
 pub mod manifest;
 pub mod operation;
+pub mod outcomes;
 pub mod preview;
 pub mod process;
 pub mod procfile;
@@ -37,11 +38,12 @@ pub mod rollout;
 pub mod route;
 pub mod sink;
 pub mod trash;
+pub mod verdict;
 
 pub use error::{ApiError, Code};
 pub use fault::Fault;
 pub use host_types::{
     artifact, cell, container, datastore, encryption, error, fault, flynn, harm, host, id, job, limit, listening,
-    network, readiness, secret, stack, step, text, traffic, units,
+    network, path_group, readiness, secret, stack, step, text, traffic, units,
 };
 pub use id::*;

@@ -8,4 +8,5 @@ mod resource_operations;
 mod scripts;
 mod sim;
 mod steps;
+mod verdicts;
 mod volume_moves;

@@ -1,0 +1,370 @@
+//! The verdict on a release, against a model of clients, routers and two releases.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use controller_core::verdict::{Evaluator, Finding, RouterCounts, Rules, SAMPLE_INTERVAL, Sample, ServingJob, Stage};
+use stdx::{Instant, Rng};
+use types::JobId;
+use types::outcomes::{PathCounts, ReleaseCounts};
+
+const PATHS: [&str; 5] = ["/", "/cart", "/items/:id", "/search", "/checkout"];
+const WATCH_S: u64 = 300;
+
+/// The client that misbehaves, and the first of the scanners.
+const BAD_CLIENT: u8 = 20;
+const SCANNER: u8 = 21;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reply {
+    Page,
+    Missing,
+    Error,
+    Hang,
+}
+
+/// The new release's reply to a path, so many seconds after the switch.
+type Code = fn(&str, u64, &mut Rng) -> Reply;
+
+/// Times are in seconds after the switch.
+#[derive(Clone, Copy, Debug)]
+struct Scenario {
+    code: Code,
+    per_minute: u64,
+    clients: u64,
+    history_s: u64,
+    background_percent: u64,
+    /// A path that has always failed, and that is in more demand after the switch.
+    has_old_fault: bool,
+    /// The number of scanners, their start, and the app's reply to them.
+    scanners: Option<(u8, u64, Reply)>,
+    /// The start of one client's flood of bad requests, and the app's reply.
+    bad_client: Option<(u64, Reply)>,
+    /// The start and the end of a database's outage, and the app's reply.
+    outage: Option<(u64, u64, Reply)>,
+    /// The time before the switch at which a service that nobody observes fails for good.
+    fails_before_s: Option<u64>,
+    canary_percent: Option<u64>,
+    rules: Rules,
+}
+
+fn usual(code: Code) -> Scenario {
+    Scenario {
+        code,
+        per_minute: 300,
+        clients: 4,
+        history_s: 60,
+        background_percent: 2,
+        has_old_fault: false,
+        scanners: None,
+        bad_client: None,
+        outage: None,
+        fails_before_s: None,
+        canary_percent: None,
+        rules: Rules::default(),
+    }
+}
+
+const HEALTHY: Code = |_, _, _| Reply::Page;
+
+#[derive(Default)]
+struct Router {
+    counts: RouterCounts,
+    /// The latest replies of each path of the old release.
+    latest: std::collections::BTreeMap<String, VecDeque<Reply>>,
+}
+
+fn count(counts: &mut ReleaseCounts, path: &str, client: u8, reply: Reply) {
+    let path: &mut PathCounts = counts.paths.entry(path.to_owned()).or_default();
+    match reply {
+        Reply::Page => path.served += 1,
+        Reply::Missing => *path.rejected.by_client.entry(client).or_default() += 1,
+        Reply::Error | Reply::Hang => *path.failed.by_client.entry(client).or_default() += 1,
+    }
+    path.timeouts += u64::from(reply == Reply::Hang);
+}
+
+impl Router {
+    fn record(&mut self, is_new: bool, path: &str, client: u8, reply: Reply) {
+        if is_new {
+            let of_job =
+                if reply == Reply::Hang { &mut self.counts.new.unanswered } else { &mut self.counts.new.responses };
+            *of_job.entry(job().to_string()).or_default() += 1;
+            return count(&mut self.counts.new, path, client, reply);
+        }
+        count(&mut self.counts.old, path, client, reply);
+        let latest = self.latest.entry(path.to_owned()).or_default();
+        latest.push_front(reply);
+        latest.truncate(8);
+        let among = |wanted: &[Reply]| latest.iter().filter(|reply| wanted.contains(reply)).count() as u64;
+        let counts = self.counts.old.paths.get_mut(path).unwrap();
+        counts.latest = latest.len() as u64;
+        counts.failed.latest = among(&[Reply::Error, Reply::Hang]);
+        counts.rejected.latest = among(&[Reply::Missing]);
+    }
+}
+
+fn job() -> JobId {
+    "h1-11111111".parse().unwrap()
+}
+
+impl Scenario {
+    /// The requests of one second, each with its client, and the reply that it gets from any release.
+    fn requests(&self, second: Option<u64>, rng: &mut Rng) -> Vec<(String, u8, Option<Reply>)> {
+        let mut requests = Vec::new();
+        for _ in 0..self.per_minute / 60 + u64::from(rng.chance(self.per_minute % 60, 60)) {
+            let client = u8::try_from(rng.below(self.clients)).unwrap();
+            if self.has_old_fault && rng.chance(if second.is_some() { 60 } else { 15 }, 100) {
+                requests.push(("/export".to_owned(), client, Some(Reply::Error)));
+            } else {
+                let background = rng.chance(self.background_percent, 100).then_some(Reply::Error);
+                requests.push((PATHS[rng.index(PATHS.len())].to_owned(), client, background));
+            }
+        }
+        if let Some((count, start, reply)) = self.scanners
+            && second >= Some(start)
+        {
+            requests
+                .extend((0..count * 4).map(|at| (format!("/scan-{}", rng.below(40)), SCANNER + at / 4, Some(reply))));
+        }
+        if let Some((start, reply)) = self.bad_client
+            && second >= Some(start)
+        {
+            requests.extend((0..20).map(|_| ("/search".to_owned(), BAD_CLIENT, Some(reply))));
+        }
+        requests
+    }
+
+    /// The reply of either release while something that it needs is down.
+    fn outage_reply(&self, second: u64) -> Option<Reply> {
+        match self.outage {
+            _ if self.fails_before_s.is_some() => Some(Reply::Error),
+            Some((start, end, reply)) if (start..end).contains(&second) => Some(reply),
+            _ => None,
+        }
+    }
+
+    /// The finding at the end of the watch, or the one that ends it, with its second.
+    fn run(&self, rng: &mut Rng) -> (Finding, u64) {
+        let mut routers = [Router::default(), Router::default()];
+        for left in (0..self.history_s).rev() {
+            for (path, client, reply) in self.requests(None, rng) {
+                let is_down = self.fails_before_s.is_some_and(|before| left < before);
+                let reply = if is_down { Reply::Error } else { reply.unwrap_or(Reply::Page) };
+                routers[rng.index(2)].record(false, &path, client, reply);
+            }
+        }
+        let mut evaluator = Evaluator::new(self.rules);
+        let stage = if self.canary_percent.is_some() { Stage::Canary } else { Stage::Live };
+        let (mut hanging, mut probe) = (VecDeque::new(), None);
+        for second in 0..WATCH_S {
+            let now = Instant::START.after(Duration::from_secs(second));
+            if let Some((_, has_answered)) = probe.take_if(|(due, _)| *due <= second) {
+                evaluator.probed(&job(), Some(has_answered));
+            }
+            if second % SAMPLE_INTERVAL.as_secs() == 0 {
+                // A failover is noticed when a lease runs out, and the app reconnects a while after its end.
+                let is_noticed =
+                    self.outage.is_some_and(|(start, end, _)| (start + 10..end.max(start + 22) - 10).contains(&second));
+                let sample = Sample {
+                    routers: routers.iter().enumerate().map(|(at, one)| (at.to_string(), one.counts.clone())).collect(),
+                    jobs: vec![ServingJob { id: job(), process_type: "web".parse().unwrap(), is_healthy: true }],
+                    outage: (is_noticed && !self.rules.has_outside_database).then(|| "db".to_owned()),
+                };
+                if !evaluator.observe(now, sample).is_empty() {
+                    let hangs =
+                        self.outage_reply(second).unwrap_or_else(|| (self.code)("/", second, rng)) == Reply::Hang;
+                    probe = Some(if hangs { (second + 10, false) } else { (second, true) });
+                }
+                if let finding @ Finding::Broken(..) = evaluator.finding(now, stage) {
+                    return (finding, second);
+                }
+            }
+            for (path, client, reply) in self.requests(Some(second), rng) {
+                let is_new = self.canary_percent.is_none_or(|percent| rng.chance(percent, 100));
+                let own = if is_new { (self.code)(&path, second, rng) } else { Reply::Page };
+                let reply = if own == Reply::Hang { own } else { reply.or(self.outage_reply(second)).unwrap_or(own) };
+                if reply == Reply::Hang {
+                    hanging.push_back((second + 10, is_new, path, client));
+                } else {
+                    routers[rng.index(2)].record(is_new, &path, client, reply);
+                }
+            }
+            while let Some((_, is_new, path, client)) = hanging.pop_front_if(|(due, ..)| *due <= second) {
+                routers[rng.index(2)].record(is_new, &path, client, Reply::Hang);
+            }
+        }
+        (evaluator.finding(Instant::START.after(Duration::from_secs(WATCH_S)), stage), WATCH_S)
+    }
+}
+
+fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+    choices[rng.index(choices.len())]
+}
+
+fn healthy(rng: &mut Rng) -> Scenario {
+    let mut scenario = Scenario {
+        per_minute: pick(rng, &[6, 60, 300, 600]),
+        clients: pick(rng, &[1, 2, 4, 16]),
+        history_s: pick(rng, &[0, 15, 60, 300]),
+        background_percent: pick(rng, &[2, 2, 2, 10]),
+        canary_percent: pick(rng, &[None, None, None, Some(10), Some(50)]),
+        ..usual(HEALTHY)
+    };
+    // Without any earlier request, a fault that the old release had too cannot be told from a new one.
+    let has_history = scenario.per_minute * scenario.history_s >= 60 * 60;
+    scenario.has_old_fault = has_history && rng.chance(1, 4);
+    if has_history && rng.chance(1, 8) {
+        scenario.fails_before_s = Some(scenario.history_s.min(20 * 300 / scenario.per_minute));
+    }
+    if rng.chance(1, 2) {
+        scenario.scanners = Some(pick(rng, &[(1, 0, Reply::Missing), (1, 30, Reply::Error), (8, 5, Reply::Missing)]));
+    } else if rng.chance(1, 2) {
+        scenario.bad_client = Some((rng.below(200), pick(rng, &[Reply::Missing, Reply::Error, Reply::Hang])));
+    }
+    if rng.chance(1, 3) {
+        let start = rng.below(250);
+        scenario.outage = Some((start, start + 8 + rng.below(120), pick(rng, &[Reply::Error, Reply::Hang])));
+    }
+    scenario
+}
+
+fn assert_healthy_releases_stay(seeds: std::ops::Range<u64>) {
+    let mut broken = Vec::new();
+    for seed in seeds {
+        let mut rng = Rng::new(seed);
+        let scenario = healthy(&mut rng);
+        let (finding, second) = scenario.run(&mut rng);
+        if let Finding::Broken(summary, _) = finding {
+            broken.push(format!("seed {seed}, at {second} s: {summary} for {scenario:?}"));
+        }
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn sim_healthy_releases_are_never_rolled_back() {
+    assert_healthy_releases_stay(0..40);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn sim_thousand_more_healthy_releases_are_never_rolled_back() {
+    assert_healthy_releases_stay(40..1_040);
+}
+
+#[test]
+fn sim_ordinary_traffic_with_a_scanner_and_a_failover_raises_no_alert() {
+    testkit::sweep("verdict_quiet", |seed| {
+        let scanners = Some((1, 0, Reply::Missing));
+        let scenario = Scenario { scanners, outage: Some((40, 60, Reply::Error)), ..usual(HEALTHY) };
+        let (finding, _) = scenario.run(&mut Rng::new(seed));
+        assert!(matches!(finding, Finding::Good(_)), "{finding:?}");
+    });
+}
+
+fn except_home(path: &str, reply: Reply) -> Reply {
+    if path == "/" { Reply::Page } else { reply }
+}
+
+const BROKEN: [(&str, Code); 7] = [
+    ("failed", |path, _, _| except_home(path, Reply::Error)),
+    ("client error", |path, _, _| except_home(path, Reply::Missing)),
+    ("timed out|failed", |path, _, _| except_home(path, Reply::Hang)),
+    ("failed", |_, _, rng| pick(rng, &[Reply::Page, Reply::Error])),
+    ("/checkout", |path, _, _| if matches!(path, "/cart" | "/checkout") { Reply::Error } else { Reply::Page }),
+    ("failed", |_, second, _| if second < 12 { Reply::Page } else { Reply::Error }),
+    ("stopped answering|timed out|failed", |_, second, _| if second < 12 { Reply::Page } else { Reply::Hang }),
+];
+
+#[test]
+fn sim_broken_release_is_found_in_time() {
+    testkit::sweep("verdict_broken", |seed| {
+        let mut rng = Rng::new(seed);
+        let (words, code) = pick(&mut rng, &BROKEN);
+        let scanners = pick(&mut rng, &[None, Some((1, 0, Reply::Missing))]);
+        let (finding, second) = Scenario { scanners, ..usual(code) }.run(&mut rng);
+        let Finding::Broken(summary, _) = &finding else { panic!("{words}: {finding:?}") };
+        assert!(
+            second <= 50 && words.split('|').any(|word| summary.contains(word)),
+            "{words}: {summary} at {second} s"
+        );
+    });
+}
+
+#[test]
+fn sim_canary_that_fails_a_fifth_is_withdrawn_within_a_minute() {
+    testkit::sweep("verdict_canary", |seed| {
+        let code: Code = |_, _, rng| if rng.chance(1, 5) { Reply::Error } else { Reply::Page };
+        let scenario =
+            Scenario { per_minute: 3_000, clients: 1, history_s: 5, canary_percent: Some(10), ..usual(code) };
+        let (finding, second) = scenario.run(&mut Rng::new(seed));
+        assert!(matches!(finding, Finding::Broken(..)) && second <= 60, "{finding:?} at {second} s");
+    });
+}
+
+#[test]
+fn lesser_evidence_and_little_traffic_are_reported_as_such() {
+    let failing = usual(BROKEN[0].1);
+    let outside = Rules { has_outside_database: true, ..Rules::default() };
+    let accepted = Rules { accepts_worse: true, ..Rules::default() };
+    let later: Code = |_, second, _| if second < 100 { Reply::Page } else { Reply::Error };
+    let rarely: Code = |path, _, rng| if path == "/checkout" && rng.chance(4, 10) { Reply::Error } else { Reply::Page };
+    for (name, scenario, expected) in [
+        ("no traffic", Scenario { per_minute: 0, ..failing }, r#"NotJudged("it has had no requests"#),
+        ("little traffic", Scenario { per_minute: 2, ..usual(HEALTHY) }, "too few to compare"),
+        ("little traffic that fails", Scenario { per_minute: 30, history_s: 600, ..failing }, "Broken"),
+        ("no earlier traffic", Scenario { history_s: 0, ..failing }, "had no requests for"),
+        ("one client", Scenario { clients: 1, ..failing }, "all from one client"),
+        ("a freeze that one client meets", Scenario { clients: 1, ..usual(BROKEN[6].1) }, r#"Broken("web has stopped"#),
+        ("one path", Scenario { history_s: 600, ..usual(rarely) }, "before: /checkout ("),
+        ("consent", Scenario { rules: accepted, ..failing }, "Worse"),
+        ("pages removed on purpose", Scenario { rules: accepted, ..usual(BROKEN[1].1) }, "Good"),
+        (
+            "an outside database fails",
+            Scenario { rules: outside, outage: Some((20, 999, Reply::Error)), ..usual(HEALTHY) },
+            "Worse",
+        ),
+        ("an outside database is fine", Scenario { rules: outside, ..failing }, "Broken"),
+        ("a long outage", Scenario { outage: Some((0, 999, Reply::Error)), ..usual(HEALTHY) }, "db was unavailable"),
+        ("a fault after a failover", Scenario { outage: Some((10, 30, Reply::Error)), ..usual(later) }, "Broken"),
+        (
+            "connections do not survive a failover",
+            Scenario { outage: Some((90, 110, Reply::Error)), ..usual(later) },
+            "Worse",
+        ),
+        (
+            "it fails as the release before",
+            Scenario { fails_before_s: Some(30), ..usual(HEALTHY) },
+            "no sign that the release",
+        ),
+    ] {
+        let (finding, _) = scenario.run(&mut Rng::new(1));
+        let shown = format!("{finding:?}");
+        assert!(shown.contains(expected), "{name}: {shown}");
+        let may_break = expected.starts_with("Broken") || name == "no earlier traffic";
+        assert_eq!(matches!(finding, Finding::Broken(..)), may_break, "{name}: {shown}");
+    }
+}
+
+#[test]
+fn failing_health_checks_break_a_release_once_half_of_its_jobs_have_them() {
+    let finding = |from_start: usize, unhealthy: usize| {
+        let mut evaluator = Evaluator::new(Rules::default());
+        let job = |at: usize, unhealthy: usize| ServingJob {
+            id: format!("h1-1111111{at}").parse().unwrap(),
+            process_type: "web".parse().unwrap(),
+            is_healthy: at >= unhealthy,
+        };
+        let end = Instant::START.after(Duration::from_secs(30));
+        for (now, unhealthy) in [(Instant::START, from_start), (Instant::START, unhealthy), (end, unhealthy)] {
+            let jobs = (0..4).map(|at| job(at, unhealthy)).collect();
+            assert!(evaluator.observe(now, Sample { jobs, ..Sample::default() }).is_empty());
+        }
+        evaluator.finding(end, Stage::Live)
+    };
+    assert!(matches!([finding(0, 1), finding(4, 4)], [Finding::NotJudged(_), Finding::NotJudged(_)]));
+    assert!(
+        matches!(finding(0, 2), Finding::Broken(text, _) if text.contains("in 2 of 4 jobs: it has failed its health check"))
+    );
+}
