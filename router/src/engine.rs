@@ -11,9 +11,10 @@ use std::time::Duration;
 use mio::{Poll, Waker};
 use router_core::session::Proto;
 use router_core::{Change, Load, Mirror, Progress, Settings};
-use types::ServiceName;
 use types::app::Share;
+use types::outcomes::ReleaseCounts;
 use types::route::{ClientTimeouts, Route, RouteKind};
+use types::{ReleaseId, ServiceName};
 
 use crate::access::{self, AccessLog, Tap};
 use crate::budget::Budget;
@@ -348,6 +349,22 @@ impl Engine {
             self.workers.iter().map(|worker| worker.shared.last_survey.get().cloned()).collect();
         let surveys = ended.unwrap_or_else(|| self.ask(Message::Survey));
         (surveys.len() == self.workers.len()).then(|| surveys.into_iter().fold(Survey::default(), Survey::with))
+    }
+
+    /// How these releases have answered, summed over the workers. `None` if one did not respond.
+    pub(crate) fn outcomes(&self, releases: Vec<ReleaseId>) -> Option<BTreeMap<ReleaseId, ReleaseCounts>> {
+        let releases = Arc::new(releases);
+        let answers = self.ask(|reply| Message::Outcomes(Arc::clone(&releases), reply));
+        if answers.len() < self.workers.len() {
+            return None;
+        }
+        let mut all: BTreeMap<ReleaseId, ReleaseCounts> = BTreeMap::new();
+        for (release, counts) in answers.iter().flat_map(|answer| releases.iter().zip(answer)) {
+            if !counts.paths.is_empty() {
+                all.entry(release.clone()).or_default().add(counts);
+            }
+        }
+        Some(all)
     }
 
     /// Selects from the routes without copying them.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use api::barrier::{Applied, WAIT};
-use api::router::{REQUESTS, TRAFFIC, WITHDRAWAL};
+use api::router::{OUTCOMES, REQUESTS, TRAFFIC, WITHDRAWAL};
 use router_core::Change;
 use rpc::endpoint::{Endpoint, Raw};
 use rpc_server::serve::{LineWriter, Service};
@@ -49,6 +49,10 @@ pub(crate) fn service(engine: &Arc<Engine>) -> Service<Engine> {
     Service::new(Arc::clone(engine))
         .on(&TRAFFIC, |engine, _, (): ()| {
             Ok(engine.survey().routes.into_iter().map(|(id, (_, tally))| (id, tally)).collect())
+        })
+        .on(&OUTCOMES, |engine, _, releases| {
+            let silent = || ApiError::retryable(Code::Unavailable, "a worker of the router did not respond");
+            engine.outcomes(releases).ok_or_else(silent)
         })
         .lines(&REQUESTS, move |engine, call, (): (), out| {
             let route = engine.route(call.param(0)).ok_or_else(|| ApiError::not_found("route", call.param(0)))?;

@@ -21,8 +21,9 @@ use router_core::{
 use rustls::ServerConfig;
 use slab::Slab;
 use stdx::{Instant, Rng};
-use types::ServiceName;
+use types::outcomes::ReleaseCounts;
 use types::route::ClientTimeouts;
+use types::{ReleaseId, ServiceName};
 
 use self::accept::Listeners;
 use self::h2_clients::Multiplexed;
@@ -49,6 +50,8 @@ pub(crate) enum Message {
     Proxies(types::route::TrustedProxies),
     /// Reply with the worker's counters.
     Survey(SyncSender<Survey>),
+    /// Reply with how these releases have answered, in their order.
+    Outcomes(Arc<Vec<ReleaseId>>, SyncSender<Vec<ReleaseCounts>>),
     /// Reply with the load of each service.
     Loads(SyncSender<BTreeMap<ServiceName, Load>>),
     /// Drop this, which shows that the earlier messages were handled.
@@ -315,6 +318,11 @@ impl Worker {
             }
             Message::Proxies(proxies) => self.change_settings(|settings| settings.set_proxies(proxies)),
             Message::Survey(reply) => drop(reply.try_send(Survey::of(self.now, &self.routing, &self.counts))),
+            Message::Outcomes(releases, reply) => {
+                let late =
+                    Vec::from_iter(self.downs.iter().filter_map(|(_, down)| down.session.late_request(self.now)));
+                drop(reply.try_send(releases.iter().map(|release| self.routing.outcomes(release, &late)).collect()));
+            }
             Message::Loads(reply) => drop(reply.try_send(self.routing.loads(self.now))),
             Message::Flush(marker) => drop(marker),
             Message::Tap(tap) => self.access.tap(tap),

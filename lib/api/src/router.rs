@@ -6,15 +6,18 @@ pub use host_api::services::{ACCESS_MARK, request_in};
 use rpc::endpoint::{Endpoint, Lines};
 use store_client::table::Table;
 use store_client::{StoreClient, StoreError};
-use types::RouteId;
+use types::outcomes::ReleaseCounts;
 use types::route::ClientTimeouts;
 use types::traffic::{Access, Tally};
+use types::{ReleaseId, RouteId};
 
 /// The name of the service and of its socket directory.
 pub const SERVICE: &str = host_api::services::ROUTER;
 
 /// Get each route's cumulative traffic since the router started. Routes without traffic are omitted.
 pub const TRAFFIC: Endpoint<(), BTreeMap<RouteId, Tally>> = Endpoint::get("/traffic");
+/// Get how these releases have answered since the router started. Releases without requests are omitted.
+pub const OUTCOMES: Endpoint<Vec<ReleaseId>, BTreeMap<ReleaseId, ReleaseCounts>> = Endpoint::post("/outcomes");
 /// Set whether the readiness path fails because the host is cut off. The host's daemon calls it, since the store cannot tell.
 pub const WITHDRAWAL: Endpoint<bool, ()> = Endpoint::put("/withdrawal");
 /// Stream one route's requests as they complete, regardless of its log settings. A slow reader misses some.

@@ -44,6 +44,7 @@ pub mod h2_connection;
 pub mod limits;
 mod logins;
 pub mod mirror;
+mod outcomes;
 pub mod preamble;
 pub mod proxies;
 mod queue;

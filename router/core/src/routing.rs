@@ -13,9 +13,11 @@ use stdx::{Instant, Rng};
 use types::app::Share;
 use types::audience::{Admission, Audience};
 use types::login::RETURN_PATH;
+use types::outcomes::ReleaseCounts;
 use types::route::{READY_WITHOUT_PATH, Route};
 use types::{ReleaseId, RouteId, ServiceName};
 
+use crate::outcomes::Outcomes;
 use crate::queue::Queue;
 use crate::{Backend, BackendId, BackendState, Balance, Entry, Guard, Load, Logins, Record, Table};
 
@@ -195,6 +197,7 @@ pub enum Outcome {
 pub struct RoutingState {
     table: Table,
     balance: Balance,
+    outcomes: Outcomes,
     wanted: BTreeSet<ServiceName>,
     blocked: BTreeSet<ServiceName>,
     challenges: BTreeMap<String, String>,
@@ -215,6 +218,7 @@ impl RoutingState {
         RoutingState {
             table,
             balance,
+            outcomes: Outcomes::default(),
             wanted: BTreeSet::new(),
             blocked: BTreeSet::new(),
             challenges: BTreeMap::new(),
@@ -251,6 +255,7 @@ impl RoutingState {
             Change::InstanceGone(service, id) => due.retired.extend(self.balance.remove(&service, &id)),
             Change::DesiredServices(services) => {
                 self.balance.forget_all_but(&services);
+                self.outcomes.forget_all_but(&services);
                 self.wanted = services;
             }
             Change::Shares(shares) => self.balance.share(shares),
@@ -369,7 +374,26 @@ impl RoutingState {
         } else if let Some(Found::Route(entry)) = record.unrouted_query().map(|query| self.find(query)) {
             record.entry = Some(entry);
         }
+        if let Some(backend) = record.backend.and_then(|id| self.balance.get(id)) {
+            self.outcomes.record(now, backend, record);
+        }
         self.balance.record(now, record);
+    }
+
+    /// How a release has answered. `late` are the requests of all releases that have waited too long, and have not ended.
+    #[must_use]
+    pub fn outcomes(&self, release: &ReleaseId, late: &[&Record]) -> ReleaseCounts {
+        let is_own = |backend: &Backend| backend.release.as_ref() == Some(release);
+        let own = late.iter().filter(|record| record.backend.and_then(|id| self.balance.get(id)).is_some_and(is_own));
+        let mut counts = self.outcomes.of(release, own.copied());
+        for (id, backend) in self.balance.iter().filter(|(_, backend)| is_own(backend)) {
+            // These statuses are the router's own, or those of a proxy in front of the app.
+            let failed: u64 = [499, 502, 504].iter().filter_map(|status| backend.tally.statuses.get(status)).sum();
+            let waiting = late.iter().filter(|record| record.backend == Some(id)).count() as u64;
+            counts.responses.insert(backend.instance.clone(), backend.tally.requests() - failed);
+            counts.unanswered.insert(backend.instance.clone(), failed + waiting);
+        }
+        counts
     }
 
     /// Queues a request until its service has a backend; `key` is then returned in [`Due::awaited`]. Pair each success with

@@ -13,6 +13,7 @@ fn record(path: &str, status: u16) -> Record {
         is_event_stream: false,
         service: Duration::from_micros(1_034),
         connect: None,
+        responded: None,
         bytes_out: 7,
         bytes_in: 0,
         request_id: "id".into(),

@@ -325,6 +325,7 @@ impl Session {
         self.keeps = sending.keeps;
         if let Some(record) = &mut self.record {
             record.status = head.status;
+            record.responded = Some(now.since(exchange.started));
             record.is_event_stream =
                 head.headers.get_str("content-type").is_some_and(|kind| kind.starts_with("text/event-stream"));
         }

@@ -6,11 +6,12 @@ use core::net::IpAddr;
 use core::time::Duration;
 
 use http1::{HostAndPort, Method};
-use stdx::Rng;
+use stdx::{Instant, Rng};
 use types::traffic::Tally;
 
-use super::{Peer, rewrite};
+use super::{Peer, Phase, Session, rewrite};
 use crate::guard::Health;
+use crate::outcomes;
 use crate::{BackendId, Entry, RouteQuery};
 
 /// One exchange, for the access log and the metrics.
@@ -30,6 +31,8 @@ pub struct Record {
     pub service: Duration,
     /// The time taken to get a backend connection; `None` if there was none.
     pub connect: Option<Duration>,
+    /// The time taken to get the head of the backend's response; `None` if it did not come.
+    pub responded: Option<Duration>,
     /// Content bytes sent to the client.
     pub bytes_out: u64,
     /// Content bytes received from the client.
@@ -60,6 +63,7 @@ impl Record {
             is_event_stream: false,
             service: Duration::ZERO,
             connect: None,
+            responded: None,
             bytes_out: 0,
             bytes_in: 0,
             request_id,
@@ -111,5 +115,16 @@ impl Record {
             (_, Some(_), _) | (_, None, 502..=504) => Health::Failing,
             _ => Health::Healthy,
         }
+    }
+}
+
+impl Session {
+    /// The record of a request for which the backend has sent no response in time.
+    #[must_use]
+    pub fn late_request(&self, now: Instant) -> Option<&Record> {
+        let (exchange, record) = (self.exchange.as_deref()?, self.record.as_deref()?);
+        let waited = now.since(exchange.started).saturating_sub(record.connect?);
+        let awaits_head = self.phase == Phase::Exchange && !exchange.has_final_head && exchange.request.is_read();
+        if awaits_head && outcomes::is_late(waited, exchange.request.bytes) { Some(record) } else { None }
     }
 }

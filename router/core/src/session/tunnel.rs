@@ -129,6 +129,7 @@ impl Session {
     pub(super) fn enter_tunnel(&mut self, now: Instant, protocol: &str) {
         if let Some(record) = &mut self.record {
             record.status = 101;
+            record.responded = self.exchange.as_ref().map(|exchange| now.since(exchange.started));
         }
         self.note_health(now, Health::Healthy);
         let lane = || {
