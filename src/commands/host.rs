@@ -46,7 +46,7 @@ pub(crate) struct Host {
 enum Verb {
     /// Start the daemon in the background; under systemd, also at every boot
     Start {
-        /// Wait until every system app is up
+        /// Wait until every system app is up, and up to 10 s for new voters of the store
         #[arg(long)]
         wait: bool,
     },

@@ -86,10 +86,12 @@ pub(crate) fn start(config: &Config, wait: bool) -> Result<()> {
 
 /// Waits until the store has the voters that its size calls for. A new host serves before it votes.
 fn wait_for_voters(config: &Config) {
-    if let Ok(Some(hosts)) = members::await_promotion(config, StoreStatus::awaited_names) {
-        term::note(&format!(
+    match members::await_promotion(config, StoreStatus::awaited_names) {
+        Ok(None) => {}
+        Ok(Some(hosts)) => term::note(&format!(
             "warning: {hosts} cannot vote in the store yet, so it survives fewer lost hosts; see `slipway status`"
-        ));
+        )),
+        Err(error) => term::note(&format!("warning: the store's voters are unknown: {error:#}; see `slipway status`")),
     }
 }
 
