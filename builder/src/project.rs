@@ -211,10 +211,12 @@ impl Pipeline<'_> {
                     .hint(error.finding().hint.as_deref().unwrap_or("correct the file")),
             )
         })?;
-        let build = self.options.iter().any(|option| !matches!(option, BuildOption::Rebuild | BuildOption::EndHolds));
+        let build =
+            self.options.iter().any(|option| matches!(option, BuildOption::NoCache | BuildOption::UpdateBuildpacks));
         let mut request = Request::new(files, &project, &Flags { build, pull: false }).map_err(in_app)?;
         (request.project.copies_data, request.project.remove_orphans) = (true, true);
         request.project.ends_holds = self.options.contains(&BuildOption::EndHolds);
+        request.project.accepts_worse = self.options.contains(&BuildOption::AcceptWorse);
         Ok((project, request, options))
     }
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use api::controller::{self as endpoints, AbortDeployment, Build, NewRelease};
 use api::following::{DeploymentEvent, Following};
 use os::clock;
-use types::app::{Deployment, DeploymentStatus, Release};
+use types::app::{Artifact, Deployment, DeploymentStatus, Release};
+use types::rollout::consent_advice;
 use types::route::RouteKind;
-use types::{ApiError, Code};
+use types::{ApiError, Code, Fault};
 
 use crate::context::Context;
 use crate::core::release::ReleaseSpec;
@@ -15,6 +16,7 @@ use crate::core::rollout::{self, Status};
 use crate::limits::DEPLOY_TIMEOUT;
 use crate::output::{Output, seconds};
 use crate::pipeline::Pipeline;
+use crate::source::BuildOption;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -57,12 +59,18 @@ impl Pipeline<'_> {
         loop {
             cancel.check()?;
             let current = self.context.release()?;
-            let before = self.artifact_of(current.as_ref())?.map(|artifact| artifact.kind);
-            let request = NewRelease {
+            let running = self.artifact_of(current.as_ref())?;
+            let before = running.as_ref().map(|artifact| artifact.kind);
+            let mut request = NewRelease {
                 id: if build.version.is_some() { os::entropy::uuid() } else { build.id.clone() },
                 app_id: app.id.to_string(),
                 ..spec.next(app.service_prefix(), (current.as_ref(), before), build, self.revision.branch.as_deref())?
             };
+            if self.options.contains(&BuildOption::AcceptWorse) {
+                request.how.rollout.get_or_insert_default().accept_worse = Some(true);
+            } else if let Some(running) = current.as_ref().zip(running.as_ref()) {
+                self.check_still_a_server(running, spec)?;
+            }
             let error = match user_controller.call(&endpoints::RELEASE_CREATE, &[], &request) {
                 Ok(release) => return Ok(release),
                 Err(error) => ApiError::from(error),
@@ -75,6 +83,26 @@ impl Pipeline<'_> {
             }
             clock::pause(RETRY_INTERVAL);
         }
+    }
+
+    /// Refuses a static site in place of a server. Its home page may well work, and all of its other paths are gone.
+    fn check_still_a_server(
+        &self,
+        (current, code): (&Release, &Artifact),
+        spec: &ReleaseSpec<'_>,
+    ) -> Result<(), ApiError> {
+        let Context { builder, app, .. } = self.context;
+        let had_web = current.processes.keys().any(|kind| kind.as_str() == "web");
+        if app.rollout.accept_worse || !had_web || rollout::is_static_site(code) {
+            return Ok(());
+        }
+        let Some(built) = spec.product.artifacts.first() else { return Ok(()) };
+        if !rollout::is_static_site(&builder.controller.call(&endpoints::ARTIFACT, &[built.as_str()], &())?) {
+            return Ok(());
+        }
+        let text = format!("v{} runs a server, and this commit builds only a static site", current.version);
+        let restore = "to keep the server: restore its start script, or add `web: COMMAND` to the Procfile";
+        Err(Fault::NoWeb.error(text).hint(format!("{restore}\n{}", consent_advice(&app.name))))
     }
 
     /// Follows the deployment until it ends, which its own timeouts guarantee. Aborts it if the client disconnects.

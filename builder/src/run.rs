@@ -210,15 +210,16 @@ impl Pipeline<'_> {
         let tree = self.revision.tree.clone();
         let built = |release: &Release| BuiltTree { tree: tree.clone(), generation, release: release.id.clone() };
         let is_same = |current: &&Release| self.state.built == Some(built(current)) && base.keeps(current);
-        let mut product = match self.current.as_ref().filter(is_same).filter(|_| self.options.is_empty()) {
-            Some(current) => {
+        let is_forced = self.options.iter().any(|option| option.forces_build());
+        let mut product = match self.current.as_ref().filter(is_same) {
+            Some(current) if !is_forced => {
                 output.detail(&format!(
                     "Cache hit: v{} has the same files and settings; `slipway rebuild` builds anyway",
                     current.version
                 ));
                 Product::of(current, &self.state.pins)
             }
-            None => self.produce(&build.id, env, manifest.as_ref(), generation)?,
+            _ => self.produce(&build.id, env, manifest.as_ref(), generation)?,
         };
         product.default_env.extend(defaults);
         let checks = manifest.as_ref().map(|manifest| &manifest.healthchecks);

@@ -97,7 +97,7 @@ pub enum Outcome {
     NotDeployed,
 }
 
-/// Changes how caches are used. Each option forces a build of a tree that is already running.
+/// Changes how caches are used, or how the result is deployed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BuildOption {
     /// Build with the cache.
@@ -108,4 +108,14 @@ pub enum BuildOption {
     UpdateBuildpacks,
     /// Deploy the services of a project that were rolled back too.
     EndHolds,
+    /// Deploy and keep the release even if it answers worse than the running one.
+    AcceptWorse,
+}
+
+impl BuildOption {
+    /// Whether it asks for a build of a tree that is already running.
+    #[must_use]
+    pub fn forces_build(self) -> bool {
+        self != BuildOption::AcceptWorse
+    }
 }

@@ -12,3 +12,4 @@ pub(crate) mod promote;
 pub(crate) mod release;
 pub(crate) mod repo;
 pub(crate) mod stack;
+pub(crate) mod verdict;

@@ -56,6 +56,7 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
                 job.status.started_ms,
             ))
         })
+        .on(&endpoints::JOB_ANSWER, |agent, call, ()| probes::answer_of(&find(agent, call.param(0))?))
         .on(&endpoints::SIGNAL, signal)
         .on(&endpoints::PAUSE, |agent, call, ()| hold(agent, call, Hold::Pause))
         .on(&endpoints::RESUME, |agent, call, ()| hold(agent, call, Hold::Resume))

@@ -361,3 +361,9 @@ pub(crate) const MASKED_RELEASES: usize = 100;
 /// The jobs of a preview of the role `app-preview`: of its process types, of its tasks, and one-off ones, each. A preview starts one
 /// job of each process type, and few apps have more types than this.
 pub(crate) const RESTRICTED_JOBS_MAX: usize = 8;
+
+/// The timeout for a router's counts of releases. The next survey gets those that this one misses.
+pub(crate) const OUTCOMES_WAIT: Duration = Duration::from_millis(1_500);
+
+/// The timeout for a host's request to a job, which itself waits ten seconds.
+pub(crate) const PROBE_ANSWER_WAIT: Duration = Duration::from_secs(15);

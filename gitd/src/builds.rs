@@ -31,7 +31,7 @@ use crate::{events, gate, promoted, takeover};
 /// Serves [`api::receiver::UPLOAD`].
 pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let session = &open(receiver, call)?;
-    let options = options(call.flag("no_cache"), call.flag("update_buildpacks"));
+    let options = options(call.flag("no_cache"), call.flag("update_buildpacks"), call.flag("accept_worse"));
     let mut changes = changes(call)?;
     let subject = call.query("subject").map(str::trim).filter(|subject| !subject.is_empty()).unwrap_or("upload");
     let subject = os::text::printable(subject, SUBJECT_CHARS_MAX);
@@ -66,7 +66,7 @@ pub(crate) fn upload(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'
 pub(crate) fn rebuild(receiver: &Receiver, call: &Call, exchange: &mut Exchange<'_>) -> Result<(), ApiError> {
     let new: NewBuild = exchange.json_body()?;
     let session = &open(receiver, call)?;
-    let mut options = options(new.no_cache, new.update_buildpacks);
+    let mut options = options(new.no_cache, new.update_buildpacks, new.accept_worse);
     let (sink, queue) = events::channel();
     let output = &Output::new(&sink);
     // Until a build is listed, nobody but its client could cancel it.
@@ -142,8 +142,12 @@ fn open<'a>(receiver: &'a Receiver, call: &Call) -> Result<Session<'a>, ApiError
     Session::open(receiver, controller, &Command { verb: Verb::ReceivePack, app }, clock::now())
 }
 
-fn options(no_cache: bool, update_buildpacks: bool) -> BTreeSet<BuildOption> {
-    let all = [(no_cache, BuildOption::NoCache), (update_buildpacks, BuildOption::UpdateBuildpacks)];
+fn options(no_cache: bool, update_buildpacks: bool, accept_worse: bool) -> BTreeSet<BuildOption> {
+    let all = [
+        (no_cache, BuildOption::NoCache),
+        (update_buildpacks, BuildOption::UpdateBuildpacks),
+        (accept_worse, BuildOption::AcceptWorse),
+    ];
     all.into_iter().filter_map(|(is_set, option)| is_set.then_some(option)).into_set()
 }
 

@@ -2,6 +2,7 @@
 
 mod build;
 mod job;
+mod verdicts;
 mod worker;
 
 use std::io::Read;

@@ -2,12 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use types::app::{Deployment, Release};
+use types::app::{Artifact, Deployment, Release};
 use types::manifest::Check;
-use types::stack::START_COMMAND;
+use types::stack::{Layer, LayerName, META_LAYERS, START_COMMAND};
 use types::{ApiError, AppName, Code, Fault, ProcessType};
 
 use super::release::START_TIMEOUT;
+
+/// Whether an artifact is the slug of a static site. Apart from PHP apps, only those have the layer of the file server.
+pub(crate) fn is_static_site(artifact: &Artifact) -> bool {
+    let names = artifact.meta.get(META_LAYERS).map_or("", String::as_str);
+    let layers = Vec::from_iter(names.split(',').filter_map(Layer::parse));
+    layers.contains(&LayerName::Static.into()) && !layers.contains(&LayerName::Php.into())
+}
 
 /// Warnings for the parts of the health checks in `app.json` that have no effect.
 pub(crate) fn check_warnings(checks: &BTreeMap<String, Vec<Check>>, release: &Release) -> Vec<String> {

@@ -95,6 +95,7 @@ impl Supplier for Receiver<'_> {
         written.and_then(|()| archive.rewind()).map_err(failed("pack the files of a service"))?;
         let mut options = self.options.clone();
         options.remove(&BuildOption::EndHolds);
+        options.remove(&BuildOption::AcceptWorse);
         options.extend(request.no_cache.then_some(BuildOption::NoCache));
         let build = ServiceBuild {
             app: request.app.clone(),

@@ -236,10 +236,12 @@ pub(crate) fn show(context: &Context) -> Result<()> {
     let operations = follow::operations(&controller, &app)?;
     let host_loss =
         controller.call(&endpoints::APP_HOST_LOSS, &[app.id.as_str()], &()).ok().filter(|_| !is_system(&app));
+    let deployments = controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?;
     if context.format == Format::Json {
+        let verdict = api::verdicts::latest(&deployments).and_then(|latest| latest.progress.verdict.as_ref());
         let all = serde_json::json!({
             "operations": operations, "app": app, "release": release, "urls": urls, "git": git, "jobs": jobs, "conditions": conditions,
-            "host_loss": host_loss, "visitors": guards,
+            "host_loss": host_loss, "visitors": guards, "verdict": verdict,
         });
         return term::json(&all);
     }
@@ -281,6 +283,9 @@ pub(crate) fn show(context: &Context) -> Result<()> {
             term::age_of(release.created_at.as_deref())
         )),
         None => term::out("Release  none yet"),
+    }
+    if let Some(verdict) = crate::releases::verdict::of_app(&deployments) {
+        term::out(&format!("Verdict  {verdict}"));
     }
     let up = jobs.iter().filter(|job| job.state == "up").count();
     if !jobs.is_empty() || types::compose::home_of(&app).is_none() {

@@ -27,6 +27,7 @@ use types::compose::{ComposeAction, ComposePlan, META_ENVIRONMENT};
 use self::stored::follower;
 use self::supplier::Terminal;
 use crate::data::resource::operation::explain_old_controller;
+use crate::releases::deployments::DeployOptions;
 use crate::support::context::Context;
 use crate::support::failure::{Exit, invalid};
 use crate::support::input::{Consent, confirm};
@@ -168,6 +169,9 @@ struct Up {
     /// Let services move from their data to new, empty volumes and databases; the old data stays
     #[arg(long)]
     start_empty: bool,
+    /// Deploy and keep services even if they answer worse than the running ones
+    #[arg(long)]
+    accept_worse: bool,
     /// Build the images even if their contexts are unchanged
     #[arg(long)]
     build: bool,
@@ -267,7 +271,7 @@ fn down(context: &Context, name: &str, flags: &Down) -> Result<()> {
 }
 
 /// `slipway deploy compose.yaml`
-pub(crate) fn deploy(context: &Context, file: &Path, dry_run: bool) -> Result<()> {
+pub(crate) fn deploy(context: &Context, file: &Path, options: &DeployOptions) -> Result<()> {
     let files = Files { file: vec![file.to_owned()], ..Files::default() };
     let hint = |error: &ApiError| {
         let flag = ["--project-name", "--remove-orphans", "--file", "--no-copy", "--start-empty"]
@@ -275,7 +279,11 @@ pub(crate) fn deploy(context: &Context, file: &Path, dry_run: bool) -> Result<()
             .find(|flag| error.advice().contains(flag))?;
         Some(format!("{}\n{flag} is a flag of `slipway project up --file {}`", error.advice(), file.display()))
     };
-    let flags = Up { review: Review { dry_run, ..Review::default() }, ..Up::default() };
+    let flags = Up {
+        review: Review { dry_run: options.dry_run, ..Review::default() },
+        accept_worse: options.accept_worse,
+        ..Up::default()
+    };
     up(context, &files, &flags, None).map(drop).map_err(|error| hints::rewrite(error, hint))
 }
 
@@ -361,6 +369,7 @@ fn request(project: &Project, flags: &Up) -> Result<Request> {
     body.remove_orphans = flags.remove_orphans;
     body.deletes_data = flags.delete_data;
     body.starts_empty = flags.start_empty;
+    body.accepts_worse = flags.accept_worse;
     body.adopts = flags.adopt;
     body.copies_data = !flags.no_copy
         && (!body.managed.is_empty() || body.services.values().any(|one| one.settings.managed.is_some()));

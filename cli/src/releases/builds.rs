@@ -43,6 +43,9 @@ pub(crate) struct Rebuild {
     commit: Option<String>,
     #[command(flatten)]
     cache: CacheFlags,
+    /// Deploy and keep the release even if it answers worse than the running one
+    #[arg(long)]
+    accept_worse: bool,
 }
 
 #[derive(Debug, Args)]
@@ -57,7 +60,16 @@ pub(crate) struct CacheFlags {
 
 pub(crate) fn rebuild(context: &Context, args: Rebuild) -> Result<()> {
     let CacheFlags { no_cache, update_buildpacks } = args.cache;
-    start(context, &NewBuild { commit: args.commit, no_cache, update_buildpacks, ..NewBuild::default() })
+    start(
+        context,
+        &NewBuild {
+            commit: args.commit,
+            no_cache,
+            update_buildpacks,
+            accept_worse: args.accept_worse,
+            ..NewBuild::default()
+        },
+    )
 }
 
 /// Starts a build of source that the cluster has or fetches, and follows it.

@@ -51,6 +51,9 @@ pub(crate) struct Deploy {
     settings: Box<SettingsFlags>,
 }
 
+/// The one option of a deployment that also applies to source code.
+const ACCEPT_WORSE: &str = "--accept-worse";
+
 #[derive(Debug, Args)]
 struct ImageFlags {
     #[command(flatten)]
@@ -76,6 +79,7 @@ pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
         Some(branch) => super::previews::deploy(context, branch, deploy),
         None => deploy(context),
     };
+    let accept_worse = args.image_flags.flags.options.accept_worse;
     match &args.image {
         Target::Image(image) => {
             args.source_flags.reject("a directory or an archive")?;
@@ -83,18 +87,21 @@ pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
             in_app(&|context| deploy_image(context, image, None, args, &settings, &variables))
         }
         Target::Git(url) => {
-            args.image_flags.reject("an image")?;
+            args.image_flags.reject_except("an image", ACCEPT_WORSE)?;
             let given = &args.source_flags.given;
             let is_known = |flag: &String| flag == "--no-cache" || flag == "--update-buildpacks";
             if args.from.is_some() || args.settings.read(context)? != Default::default() || !given.iter().all(is_known)
             {
-                let error = crate::support::failure::invalid("a git URL takes only --no-cache and --update-buildpacks");
+                let error = crate::support::failure::invalid(
+                    "a git URL takes only --no-cache, --update-buildpacks and --accept-worse",
+                );
                 return Err(error.hint("change the settings first, as with `slipway env set NAME=VALUE`").into());
             }
             let new = api::controller::NewBuild {
                 git_url: Some(url.clone()),
                 no_cache: given.iter().any(|flag| flag == "--no-cache"),
                 update_buildpacks: given.iter().any(|flag| flag == "--update-buildpacks"),
+                accept_worse,
                 ..Default::default()
             };
             in_app(&|context| super::builds::start(context, &new))
@@ -102,13 +109,15 @@ pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
         Target::Path(path) if target::is_compose_file(path) && !path.is_dir() => {
             let mut given = args.image_flags.given.iter().chain(&args.source_flags.given);
             let has_settings = args.from.is_some() || args.settings.read(context)? != Default::default();
-            if given.any(|flag| flag != "--dry-run") || has_settings {
-                let error = crate::support::failure::invalid("a Compose file takes no flags here but --dry-run");
+            if given.any(|flag| flag != "--dry-run" && flag != ACCEPT_WORSE) || has_settings {
+                let error = crate::support::failure::invalid(
+                    "a Compose file takes no flags here but --dry-run and --accept-worse",
+                );
                 return Err(error
                     .hint("put the settings in the file; `slipway help compose` lists its own flags")
                     .into());
             }
-            crate::apps::compose::deploy(context, path, args.image_flags.flags.options.dry_run)
+            crate::apps::compose::deploy(context, path, &args.image_flags.flags.options)
         }
         Target::Path(path) => {
             let (settings, variables) = args.settings.read(context)?;
@@ -120,10 +129,11 @@ pub(crate) fn deploy(context: &Context, args: &Deploy) -> Result<()> {
                     deploy_image(context, &name, Some(artifact), args, &settings, &variables)
                 });
             }
-            args.image_flags.reject("an image")?;
+            args.image_flags.reject_except("an image", ACCEPT_WORSE)?;
             source::check(path, &args.source_flags.flags)?;
             in_app(&|context| {
-                source::deploy(context, path, &args.source_flags.flags, args.from.as_deref(), (&settings, &variables))
+                let (flags, from) = (&args.source_flags.flags, args.from.as_deref());
+                source::deploy(context, path, (flags, accept_worse), from, (&settings, &variables))
             })
         }
     }

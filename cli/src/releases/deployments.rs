@@ -12,6 +12,7 @@ use types::rollout::{RolloutChange, Trial, WhenBusy};
 use types::{ApiError, Fault, ReleaseId};
 
 use crate::help::explain::advise;
+use crate::releases::verdict;
 use crate::support::context::Context;
 use crate::support::failure::invalid;
 use crate::support::follow::Follower;
@@ -38,6 +39,9 @@ pub(crate) struct DeployOptions {
     /// Preview the changes and the deployment's steps without applying them
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Deploy and keep the release even if it answers worse than the running one
+    #[arg(long)]
+    pub(crate) accept_worse: bool,
     #[arg(skip)]
     care: RolloutOptions,
     /// Whether the change prepares another deployment, which prints the result of the command.
@@ -96,6 +100,7 @@ impl DeployOptions {
             settle_s: care.settle,
             canary: care.canary.clone(),
             share_volumes: care.share_volumes.then_some(true),
+            accept_worse: self.accept_worse.then_some(true),
             ..RolloutChange::default()
         };
         HowToDeploy {
@@ -126,6 +131,9 @@ enum Verb {
     Show {
         /// Deployment id or a prefix of it; default: the running or the latest one
         id: Option<String>,
+        /// Wait for the verdict on its release, and fail if it is worse or was rolled back
+        #[arg(long)]
+        wait: bool,
     },
     /// Abort a deployment, and roll back to the previous release
     Abort {
@@ -145,7 +153,7 @@ enum Verb {
         /// Deployment id or a prefix of it; default: the running one
         id: Option<String>,
     },
-    /// Show or change the app's deployment settings: strategy=in-batches batch=2 timeout=120s settle=10s warmup=5s watch=5m limit=1h canary=10%:60s,50%:5m volumes=shared
+    /// Show or change the app's deployment settings: strategy=in-batches batch=2 timeout=120s settle=10s warmup=5s watch=5m limit=1h canary=10%:60s,50%:5m volumes=shared worse=accept
     Set {
         /// NAME=VALUE; the value `off` removes a setting
         #[arg(value_name = "NAME=VALUE")]
@@ -165,7 +173,12 @@ pub(crate) fn deployments(context: &Context, args: Deployments) -> Result<()> {
     let waits = matches!(verb, Verb::Abort { no_wait: false, .. });
     let (endpoint, id, mut done) = match verb {
         Verb::List | Verb::Set { .. } => return list(context, &controller, &app, &all),
-        Verb::Show { id } => {
+        Verb::Show { id: None, wait: true } => return verdict::wait_for_latest(context, &controller, &app),
+        Verb::Show { id, wait: true } => {
+            let one = chosen(&app, &all, id.as_deref())?.clone();
+            return verdict::wait_for(context, &controller, vec![(app.name, one)]);
+        }
+        Verb::Show { id, wait: false } => {
             let active = chosen(&app, &all, id.as_deref());
             let newest = all.first().filter(|_| id.is_none());
             let one = active.or_else(|error| newest.ok_or(error))?;
@@ -279,7 +292,7 @@ fn list(context: &Context, controller: &Client, app: &App, all: &[Deployment]) -
     let rows: Vec<Vec<String>> = all
         .iter()
         .map(|deployment| {
-            let why = deployment.error.as_ref().or(deployment.progress.waiting.as_ref());
+            let why = deployment.error.clone().or(verdict::text(deployment)).or(deployment.progress.waiting.clone());
             vec![
                 short(deployment).to_owned(),
                 moves(deployment, &releases),
@@ -287,7 +300,7 @@ fn list(context: &Context, controller: &Client, app: &App, all: &[Deployment]) -
                 term::age_of(deployment.created_at.as_deref()),
                 took(deployment),
                 if deployment.created_by.is_empty() { "-".to_owned() } else { deployment.created_by.clone() },
-                why.and_then(|why| why.lines().next()).unwrap_or("").to_owned(),
+                why.unwrap_or_default().lines().next().unwrap_or("").to_owned(),
             ]
         })
         .collect();
@@ -334,6 +347,11 @@ fn show(context: &Context, controller: &Client, app: &App, one: &Deployment) -> 
     if let Some(error) = &one.error {
         line("Why", &error.replace('\n', "\n          "));
     }
+    if one.error.is_none()
+        && let Some(text) = verdict::text(one)
+    {
+        line("Verdict", &text);
+    }
     progress.advice.iter().for_each(|advice| line("Next", advice));
     progress.notes.iter().for_each(|note| line("Note", &note.replace('\n', "\n          ")));
     Ok(())
@@ -356,9 +374,12 @@ fn described(strategy: Strategy, rollout: &types::rollout::Rollout, batch: u32, 
         text.push_str(&format!("; workers must run for {seconds} s"));
     }
     match rollout.watch_s {
-        Some(0) => text.push_str("; later crashes roll nothing back"),
-        Some(seconds) => text.push_str(&format!("; crashes within {seconds} s roll it back")),
+        Some(0) => text.push_str("; later failures roll nothing back"),
+        Some(seconds) => text.push_str(&format!("; failures within {seconds} s roll it back")),
         None => {}
+    }
+    if rollout.accept_worse {
+        text.push_str("; worse answers are accepted");
     }
     if rollout.share_volumes {
         text.push_str("; old and new jobs share volumes");
@@ -415,9 +436,12 @@ fn apply(new: &mut NewApp, rollout: &mut RolloutChange, pair: &str) -> Result<()
         ("volumes", Some("shared")) => rollout.share_volumes = Some(true),
         ("volumes", None | Some("exclusive")) => rollout.share_volumes = Some(false),
         ("volumes", Some(other)) => bail!(invalid(format!("volumes: {other:?} is neither shared nor exclusive"))),
+        ("worse", Some("accept")) => rollout.accept_worse = Some(true),
+        ("worse", None | Some("refuse")) => rollout.accept_worse = Some(false),
+        ("worse", Some(other)) => bail!(invalid(format!("worse: {other:?} is neither accept nor refuse"))),
         (other, _) => {
             bail!(Fault::Validation.error(format!(
-                "there is no setting {other:?}; the settings are strategy, batch, timeout, settle, warmup, watch, limit, canary and volumes"
+                "there is no setting {other:?}; the settings are strategy, batch, timeout, settle, warmup, watch, limit, canary, volumes and worse"
             )))
         }
     }
@@ -536,9 +560,12 @@ mod tests {
         assert_eq!((rollout.batch_size, rollout.settle_s, rollout.limit_s), (Some(2), Some(10), Some(0)));
         assert_eq!(read(&["strategy=canary"]).unwrap().1.canary, Some(CANARY.into()));
         assert_eq!(read(&["volumes=shared"]).unwrap().1.share_volumes, Some(true));
+        assert_eq!(read(&["worse=accept"]).unwrap().1.accept_worse, Some(true));
         assert_eq!(read(&["canary=off"]).unwrap().1.canary, Some(Vec::new()));
         assert_eq!(read(&["canary=5%:1m"]).unwrap().1.canary, Some(vec![Trial { percent: 5, hold_s: 60 }]));
-        for bad in ["strategy=quick", "batch=x", "settle=1x", "canary=10%", "speed=1", "batch", "volumes=both"] {
+        for bad in
+            ["strategy=quick", "batch=x", "settle=1x", "canary=10%", "speed=1", "batch", "volumes=both", "worse=yes"]
+        {
             assert!(read(&[bad]).is_err(), "{bad}");
         }
     }

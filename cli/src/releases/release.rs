@@ -13,7 +13,7 @@ use types::{ApiError, Code, Fault, ProcessType};
 
 use crate::apps::compose::{members, revisions};
 use crate::releases::deployments::{DeployOptions, RolloutOptions, end};
-use crate::releases::{history, hold, patch};
+use crate::releases::{history, hold, patch, verdict};
 use crate::support::context::Context;
 use crate::support::plan;
 use crate::support::term::{self, Format};
@@ -155,14 +155,14 @@ pub(crate) fn releases(context: &Context, args: &Releases) -> Result<()> {
     if releases.is_empty() {
         term::note(&format!("{} has no releases yet; `git push slipway main` creates the first", app.name));
     }
+    let deployments = controller.call(&endpoints::DEPLOYMENTS, &[app.id.as_str()], &())?;
     let rows: Vec<Vec<String>> = releases
         .iter()
         .take(args.lines)
         .map(|release| {
-            let current = if app.release.as_ref() == Some(&release.id) { "current" } else { "" };
             let age = term::age_of(release.created_at.as_deref());
             let (by, what) = (release.created_by.clone(), release.description.clone());
-            vec![format!("v{}", release.version), age, by, what, current.to_owned()]
+            vec![format!("v{}", release.version), age, by, what, verdict::of_release(&app, release, &deployments)]
         })
         .collect();
     term::table(&["RELEASE", "AGE", "BY", "WHAT", ""], &rows);

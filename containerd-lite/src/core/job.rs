@@ -18,7 +18,7 @@ use std::time::Duration;
 use data_dir::stored::Record;
 use host_types::host::StopOrder;
 use host_types::job::{DownReason, JobSpec, JobState, Lifecycle, Stdio};
-use host_types::readiness::FirstAnswer;
+use host_types::readiness::{FirstAnswer, FirstRequest};
 use stdx::{Backoff, Instant, Machine, Rng};
 
 use crate::limits;
@@ -31,7 +31,7 @@ mod readiness;
 mod wrong_port;
 
 pub use event::{Effect, EndSignal, Event, Found, Hold, Protocol, Response, Retry};
-pub use readiness::Peer;
+pub use readiness::{Peer, PeerRelease};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
@@ -73,8 +73,8 @@ struct Facts {
     is_service: bool,
     check: Option<Duration>,
     candidates: Option<port_search::Candidates>,
-    /// The request that it must answer, for messages.
-    first_request: Option<String>,
+    /// The request that it must answer.
+    first_request: Option<FirstRequest>,
     /// Whether a slow start may be loading or recovering data, which must not be interrupted.
     keeps_data: bool,
     grace: Duration,
@@ -118,7 +118,7 @@ impl Job {
                 is_service: spec.service.is_some(),
                 check: spec.health_check().map(|check| Duration::from_millis(check.start_timeout_ms)),
                 candidates: port_search::Candidates::of(spec),
-                first_request: spec.service.as_ref().and_then(|one| Some(one.first_request.as_ref()?.to_string())),
+                first_request: spec.service.as_ref().and_then(|service| service.first_request.clone()),
                 keeps_data: spec.lifecycle == Lifecycle::Service && !spec.volumes.is_empty(),
                 grace: Duration::from_millis(spec.grace_ms),
                 drain: Duration::from_millis(spec.drain_ms),

@@ -6,21 +6,24 @@ use std::time::Duration;
 
 use host_api::discovery::{INSTANCES, Instance, InstanceState};
 use host_types::job::JobSpec;
-use host_types::readiness::{Answer, FirstRequest, STOPPED_WHILE_STARTING};
+use host_types::readiness::{FirstRequest, Grade, STOPPED_WHILE_STARTING, Visit};
 use host_types::{JobId, ReleaseId, ServiceName};
 use runtime::cgroup::Cgroup;
 use stdx::Instant;
 use store_client::StoreClient;
 
 use super::{Event, Message, Supervisor};
-use crate::core::job::{EndSignal, Peer, Response};
+use crate::core::job::{EndSignal, Peer, PeerRelease, Response};
 use crate::limits::{FIRST_REQUEST_TIMEOUT, LAST_ANSWER_KEPT, LAST_ANSWER_TIMEOUT};
 use crate::shim::call;
 use crate::{container_spec, first_request};
 
+/// Requests to a running job that answers with a server error. One of a few errors that it always has must not excuse a new release.
+const PEER_REQUESTS_MAX: usize = 3;
+
 /// The answers of the last jobs of services, from just before their stop. A replacement that starts afterwards has no job to be compared
 /// with. Each answer is used once, so that it cannot keep failing the jobs of a release that has become the current one.
-pub(super) type LastAnswers = Arc<Mutex<BTreeMap<ServiceName, (Option<ReleaseId>, Answer, Instant)>>>;
+pub(super) type LastAnswers = Arc<Mutex<BTreeMap<ServiceName, (Option<ReleaseId>, Visit, Instant)>>>;
 
 fn request_of(spec: &JobSpec) -> Option<(&ServiceName, &FirstRequest)> {
     let service = spec.service.as_ref()?;
@@ -39,11 +42,11 @@ impl Supervisor {
             let cpu =
                 || Duration::from_micros(Cgroup::open(&group).ok().and_then(|one| one.stats().cpu_us).unwrap_or(0));
             let (start, cpu_before) = (os::clock::now(), cpu());
-            let answer = first_request::send(address, request, timeout);
+            let visit = first_request::visit(address, request, timeout);
             let (took, cpu) = (os::clock::now().since(start), [cpu_before, cpu()]);
-            let peer = (compares && !answer.is_good()).then(|| peer(&store, &last, &claim.spec)).flatten();
+            let peer = if compares && visit.needs_comparison() { peer(&store, &last, &claim.spec) } else { None };
             let _ = sender
-                .send(Message::Event(id, Event::Responded { run, response: Response { answer, peer, took, cpu } }));
+                .send(Message::Event(id, Event::Responded { run, response: Response { visit, peer, took, cpu } }));
         };
         // The job decides how long this takes, so it must not hold a shared worker. A job has one request at a time.
         if let Err(error) = os::thread::spawn("first-request", send) {
@@ -70,10 +73,10 @@ impl Supervisor {
             if let Some((address, (service, request))) = address.zip(request_of(&claim.spec))
                 && serving(&store, service, &claim.spec).is_none()
             {
-                let (answer, now) = (first_request::send(address, request, LAST_ANSWER_TIMEOUT), os::clock::now());
+                let (visit, now) = (first_request::visit(address, request, LAST_ANSWER_TIMEOUT), os::clock::now());
                 let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
                 last.retain(|_, (.., at)| now.since(*at) < LAST_ANSWER_KEPT);
-                last.insert(service.clone(), (claim.spec.release.clone(), answer, now));
+                last.insert(service.clone(), (claim.spec.release.clone(), visit, now));
             }
             tools.signal(&claim, signal);
         };
@@ -102,11 +105,22 @@ fn serving(store: &StoreClient, service: &ServiceName, spec: &JobSpec) -> Option
 /// The answer of another job of the service, preferably of another release.
 fn peer(store: &StoreClient, last: &LastAnswers, spec: &JobSpec) -> Option<Peer> {
     let (service, request) = request_of(spec)?;
-    let Some(instance) = serving(store, service, spec) else {
-        let (release, answer, at) = last.lock().unwrap_or_else(PoisonError::into_inner).remove(service)?;
-        let is_recent = os::clock::now().since(at) < LAST_ANSWER_KEPT;
-        return is_recent.then(|| Peer { answer, is_other_release: release != spec.release });
+    let relation = |release: &Option<ReleaseId>| match release {
+        _ if *release == spec.release => PeerRelease::Same,
+        Some(_) if *release == request.replaces => PeerRelease::Replaced,
+        _ => PeerRelease::Other,
     };
-    let answer = first_request::send(instance.address.parse().ok()?, request, FIRST_REQUEST_TIMEOUT);
-    Some(Peer { answer, is_other_release: instance.release != spec.release })
+    let Some(instance) = serving(store, service, spec) else {
+        let (release, visit, at) = last.lock().unwrap_or_else(PoisonError::into_inner).remove(service)?;
+        let is_recent = os::clock::now().since(at) < LAST_ANSWER_KEPT;
+        return is_recent.then(|| Peer { visit, release: relation(&release) });
+    };
+    let address = instance.address.parse().ok()?;
+    let mut visit = first_request::visit(address, request, FIRST_REQUEST_TIMEOUT);
+    for _ in 1..PEER_REQUESTS_MAX {
+        if visit.grade() == Grade::Error {
+            visit = first_request::visit(address, request, FIRST_REQUEST_TIMEOUT);
+        }
+    }
+    Some(Peer { visit, release: relation(&instance.release) })
 }

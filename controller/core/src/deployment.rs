@@ -226,7 +226,6 @@ pub enum Pause {
 
 /// Input events of the deployer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "there is one at a time, and nearly always the large one")]
 pub enum Event {
     /// Current state of the cell. Sent after every change and after every executed effect.
     Observed(Observed),
@@ -235,6 +234,8 @@ pub enum Event {
         /// The requester, for the deployment's record.
         by: String,
     },
+    /// The verdict that the new release is broken.
+    Withdraw(Reason),
     /// A timer tick.
     Tick,
 }

@@ -16,7 +16,7 @@ use types::{ApiError, DeploymentId, Fault, ReleaseId};
 use crate::records::change::{Change, json, now_text};
 use crate::records::deployments::{self, COMMAND_TYPE};
 use crate::records::ids::uuid_of;
-use crate::records::jobs::tasks;
+use crate::records::jobs::{tasks, template};
 use crate::records::lookup::deployment_under_way;
 use crate::records::routes::ports;
 use crate::records::state::Controller;
@@ -121,7 +121,9 @@ fn first_step(
         return Ok(change);
     }
     let artifacts = controller.artifacts(release)?;
-    let change = formations::put(&controller.store, change, app, release, &artifacts, &new)?;
+    let mut spec = template::formation(app, release, &artifacts, &new);
+    formations::compare_with_old(&mut spec, deployment);
+    let change = formations::put_spec(&controller.store, change, app, release, &new, &spec)?;
     let machine = Deployer::new(order);
     if let Some(phase) = machine.phase(&before, &Effect::SetFormations { old, new }) {
         deployment.progress.begin(&phase, os::clock::wall().unix_millis());

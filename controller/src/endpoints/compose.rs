@@ -2,7 +2,6 @@
 
 mod check;
 mod request;
-mod stored;
 
 use std::time::Duration;
 

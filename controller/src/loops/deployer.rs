@@ -4,12 +4,14 @@
 //! that fails if this controller is no longer the leader or observed an older formation.
 
 mod execute;
+mod inspections;
 mod leaders;
 mod log_tail;
 mod mirror;
 mod routers;
 mod running;
 mod stray_data;
+mod undo;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,10 +21,13 @@ use std::time::Duration;
 
 use api::controller::{ScaleRequest, ScaleState};
 use api::objects::{ACTIVE_DEPLOYMENTS, QUEUED_DEPLOYMENTS, QUEUED_SCALES, QueuedScale, SCALES, WATCHED_DEPLOYMENTS};
+use controller_core::deployment::Reason;
+use controller_core::verdict::Finding;
 use store_client::WatchEvent;
 use store_client::table::{Row, TableEvent};
 use types::{ApiError, Code, DeploymentId};
 
+use self::inspections::Inspections;
 use self::mirror::Mirror;
 use self::routers::Routers;
 use self::running::Running;
@@ -53,6 +58,7 @@ enum Message {
     LogTail(DeploymentId, String),
     /// The warnings about the data of a deployment's old jobs.
     StrayData(DeploymentId, Vec<String>),
+    Inspected(inspections::Report),
     Elected(Leading),
 }
 
@@ -68,6 +74,7 @@ struct Deployer {
     waiting: BTreeMap<String, Row<QueuedScale>>,
     running: BTreeMap<String, Running>,
     watches: Watches,
+    inspections: Inspections,
     tell: SyncSender<Message>,
 }
 
@@ -75,6 +82,7 @@ struct Deployer {
 pub(crate) fn start(controller: &Arc<Controller>) -> std::io::Result<impl Fn(Leading) + use<>> {
     let (tell, inbox) = sync_channel(INBOX_MAX);
     follow(controller, &tell)?;
+    let reports = tell.clone();
     let mut deployer = Deployer {
         controller: Arc::clone(controller),
         leading: None,
@@ -86,6 +94,7 @@ pub(crate) fn start(controller: &Arc<Controller>) -> std::io::Result<impl Fn(Lea
         waiting: BTreeMap::new(),
         running: BTreeMap::new(),
         watches: Watches::default(),
+        inspections: Inspections::new(Arc::new(move |report| drop(reports.send(Message::Inspected(report))))),
         tell: tell.clone(),
     };
     os::thread::spawn("deployer", move || deployer.work(&inbox))?;
@@ -146,11 +155,12 @@ impl Deployer {
                 }
                 self.advance(&controller);
                 self.adopt(&controller);
+                self.inspect(&controller);
                 self.step_all(&controller);
                 self.rescale(&controller);
                 self.complete_scales(&controller);
                 self.count_exits(&controller);
-                self.watches.look(&controller, &self.mirror);
+                self.watches.look(&controller, &self.mirror, &self.inspections);
             }
         }
     }
@@ -187,8 +197,11 @@ impl Deployer {
                     (running.search, running.retry_at) = (stray_data::Search::Done(warnings), None);
                 }
             }
+            Message::Inspected(report) => self.inspections.receive(report),
             Message::Elected(leading) => {
                 self.leading = Some(leading);
+                self.inspections.clear();
+                self.watches.clear_records();
                 self.running.clear();
             }
         }
@@ -239,6 +252,22 @@ impl Deployer {
                 }
             }
         }
+    }
+
+    /// Compare the new releases with the old ones, and withdraw the broken ones whose deployments are in progress.
+    fn inspect(&mut self, controller: &Arc<Controller>) {
+        let context = running::Context { controller, mirror: &self.mirror, routers: &self.routers, tell: &self.tell };
+        if self.inspections.evaluate(controller, &self.mirror) {
+            for running in self.running.values_mut().filter(|running| inspections::applies_to(&running.record)) {
+                if let Some(Finding::Broken(summary, job)) = self.inspections.finding(&running.record.id).cloned() {
+                    running.withdraw(&context, Reason::Worse { summary, job });
+                }
+            }
+        }
+        let active =
+            self.running.values().map(|running| &running.record).filter(|record| inspections::applies_to(record));
+        self.watches.read_records(controller);
+        self.inspections.follow(controller, active.chain(self.watches.records()));
     }
 
     fn step_all(&mut self, controller: &Arc<Controller>) {

@@ -4,6 +4,7 @@
 //! written is not taken twice.
 
 pub(crate) mod accounts;
+pub(crate) mod automatic;
 mod commands;
 mod copy;
 pub(crate) mod declared;
@@ -17,6 +18,7 @@ mod outcome;
 mod progress;
 pub(super) mod secrets;
 pub(crate) mod status;
+pub(crate) mod stored;
 mod up;
 mod wait;
 

@@ -9,9 +9,9 @@ use api::objects::{FORMATIONS, SCALES};
 use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{StoreClient, Txn};
-use types::app::{App, Artifact, Formation, Release};
+use types::app::{App, Artifact, Deployment, Formation, Release};
 use types::cell::FormationSpec;
-use types::readiness::FirstRequest;
+use types::readiness::RedirectRoute;
 use types::route::{Route, RouteKind};
 use types::{ApiError, ProcessType, ServiceName};
 
@@ -21,6 +21,10 @@ use crate::records::state::Controller;
 use crate::records::{flynn, routes};
 
 pub(crate) type Counts = BTreeMap<ProcessType, u32>;
+
+/// The domains of a service on which redirects are followed, and the routes of each. Every job's claim has a copy of them.
+const REDIRECT_DOMAINS_MAX: usize = 8;
+const REDIRECT_ROUTES_MAX: usize = 16;
 
 /// Set the desired counts of a release, in both the objects and the cell.
 pub(crate) fn put(
@@ -64,21 +68,42 @@ pub(crate) fn put_spec(
     Ok(change.with(|txn| WANTED.put_in(cell::FORMATIONS.put_in(txn, &id, spec), &id, &wanted)))
 }
 
+/// Have the jobs of a deployment's new release compared with those that they replace.
+pub(crate) fn compare_with_old(spec: &mut FormationSpec, deployment: &Deployment) {
+    let services = spec.processes.values_mut().filter_map(|want| want.template.spec.service.as_mut());
+    for request in services.filter_map(|service| service.first_request.as_mut()) {
+        request.accepts_worse = deployment.rollout.accept_worse;
+        if deployment.progress.compares {
+            request.replaces.clone_from(&deployment.old_release);
+        }
+    }
+}
+
 /// Address the first requests of new jobs as visitors do. The app's own domains come first, since it may accept no other name.
 fn with_routes(store: &StoreClient, app: &App, mut spec: FormationSpec) -> Result<FormationSpec, ApiError> {
     let services = spec.processes.values_mut().filter_map(|want| want.template.spec.service.as_mut());
-    let services = Vec::from_iter(services.filter(|service| service.first_request.is_some()));
-    let routes = if services.is_empty() { Vec::new() } else { routes::of_app(store, app)? };
-    for service in services {
-        let http = routes.iter().filter(|route| route.service == service.name && route.kind == RouteKind::Http);
+    let requests = Vec::from_iter(services.filter_map(|one| Some((&one.name, one.first_request.as_mut()?))));
+    let routes = if requests.is_empty() { Vec::new() } else { routes::of_app(store, app)? };
+    for (service, request) in requests {
+        let http = routes.iter().filter(|route| route.service == *service && route.kind == RouteKind::Http);
         let is_generated = |route: &Route| route.domain.starts_with(&format!("{}.", app.name));
-        let named = http.filter(|route| route.domain != "*");
-        if let Some(route) =
-            named.min_by_key(|route| (route.path != "/", is_generated(route), route.domain.starts_with('*')))
-        {
-            let host = route.domain.replacen('*', "www", 1);
-            service.first_request =
-                Some(FirstRequest { host, path: route.path.clone(), https: route.policy.https_only });
+        let mut named = Vec::from_iter(http.filter(|route| route.domain != "*"));
+        named.sort_by_key(|route| (route.path != "/", is_generated(route), route.domain.starts_with('*')));
+        let Some(first) = named.first() else { continue };
+        request.host = first.domain.replacen('*', "www", 1);
+        request.path.clone_from(&first.path);
+        request.https = first.policy.https_only;
+        request.routes.clear();
+        for domain in named.iter().take(REDIRECT_DOMAINS_MAX).map(|route| &route.domain).into_set() {
+            // Another app may have a path of the domain.
+            let all = routes::of_domain(store, domain)?;
+            if all.len() <= REDIRECT_ROUTES_MAX {
+                request.routes.extend(all.into_iter().map(|route| RedirectRoute {
+                    is_own: route.service == *service,
+                    domain: route.domain,
+                    path: route.path,
+                }));
+            }
         }
     }
     Ok(spec)

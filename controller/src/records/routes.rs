@@ -8,6 +8,8 @@ pub(crate) mod receiver;
 use api::certificates::CERTIFICATES;
 use api::indexes::{ROUTES_BY_APP, ROUTES_BY_ZONE, zone_key};
 use api::objects::{ROUTE_NAMES, ROUTES};
+use api::paths;
+use api::router::SERVICE;
 use rpc::endpoint::percent_encode;
 use store_client::StoreClient;
 use store_client::table::Row;
@@ -32,6 +34,14 @@ pub(crate) fn of_app(store: &StoreClient, app: &App) -> Result<Vec<Route>, ApiEr
     let mut routes: Vec<Route> = rows.into_iter().map(|row| row.value).collect();
     sort(&mut routes);
     Ok(routes)
+}
+
+/// The API sockets of the routers of all hosts.
+pub(crate) fn router_sockets(controller: &Controller) -> Vec<std::path::PathBuf> {
+    let elsewhere = paths::services_at(&controller.run_dir, SERVICE).into_iter().map(|(_, socket)| socket);
+    // A router can write to its directory, and a symlink there could redirect the request.
+    let here = paths::sockets_here(&controller.run_dir, SERVICE).into_iter().filter(|socket| !socket.is_symlink());
+    here.chain(elsewhere).collect()
 }
 
 /// Those of HTTP first: clients take the first route for the app's address.

@@ -12,10 +12,11 @@ use forge::{Action, Ending, Facts, Tracker};
 use os::clock;
 use stdx::Instant;
 use stdx::IntoTree as _;
-use types::{ApiError, AppId};
+use types::{ApiError, AppId, Code};
 
 use super::build::{Build, REASON_CHARS_MAX, context_for};
 use super::job::Jobs;
+use super::verdicts;
 use crate::core::takeover::BuildAccess;
 use crate::gate::lock;
 use crate::mailbox::Mailbox;
@@ -27,6 +28,9 @@ const POLL_GAP: Duration = Duration::from_secs(1);
 
 /// The pause after a failed request to the controller.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval at which the verdict on a deployed commit is read, until it is final.
+const VERDICT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The connection of the app with this id.
 pub(super) fn read(receiver: &Receiver, app: &str) -> Result<Option<ConnectionRecord>, ApiError> {
@@ -129,6 +133,7 @@ impl<'a> Worker<'a> {
         let app = receiver.builder.controller.call(&endpoints::APP, &[id], &())?;
         let previews = receiver.builder.controller.call(&endpoints::PREVIEWS, &[id], &())?;
         self.observe_project(&app);
+        self.observe_verdicts();
         let context = context_for(receiver, app);
         self.tracker.resume(&record);
         self.add_learned_keys(&mut record);
@@ -159,7 +164,8 @@ impl<'a> Worker<'a> {
         }
         self.mailbox.post(|mail| mail.answered = asked);
         let next_report = self.report(&context, &record)?;
-        let times = next_report.into_iter().chain(has_ended.then_some(Instant::START));
+        let next_verdict = self.tracker.watched().next().map(|_| clock::now().after(VERDICT_INTERVAL));
+        let times = next_report.into_iter().chain(next_verdict).chain(has_ended.then_some(Instant::START));
         Ok(Some(times.fold(self.tracker.next_poll(&record), Instant::min)))
     }
 
@@ -174,6 +180,18 @@ impl<'a> Worker<'a> {
                 controller.call_query(&endpoints::APP_RELEASE, &[app.id.as_str()], &[("values", "no")], &())
         {
             self.tracker.observe_services(runs, appspec::next_release::running_commit(&release));
+        }
+    }
+
+    /// Tells the tracker the verdicts on its deployed commits. One that cannot be read now is read in the next round.
+    fn observe_verdicts(&mut self) {
+        let watched = Vec::from_iter(self.tracker.watched().map(|(target, head)| (target, head.clone())));
+        for (target, head) in watched {
+            match head.app.map(|app| verdicts::of_commit(&self.receiver.builder.controller, &app, &head.commit)) {
+                Some(Ok((verdict, is_open))) => self.tracker.observe_verdict(target, verdict, is_open),
+                Some(Err(error)) if error.code != Code::NotFound => {}
+                Some(Err(_)) | None => self.tracker.observe_verdict(target, head.verdict, false),
+            }
         }
     }
 

@@ -129,9 +129,10 @@ impl Request {
             "reset" => Ok(PushOption::Reset),
             "no-cache" => Ok(PushOption::Build(BuildOption::NoCache)),
             "update-buildpacks" => Ok(PushOption::Build(BuildOption::UpdateBuildpacks)),
+            "accept-worse" => Ok(PushOption::Build(BuildOption::AcceptWorse)),
             _ => Err(Fault::Validation
                 .error(format!("there is no push option {:?}", os::text::printable(text, 40)))
-                .hint("the options are rebuild, no-cache, update-buildpacks and reset")),
+                .hint("the options are rebuild, no-cache, update-buildpacks, accept-worse and reset")),
         };
         self.options.iter().map(parse).collect()
     }

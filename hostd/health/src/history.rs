@@ -15,6 +15,7 @@ use store_client::table::{Row, RowChange, TableEvent, TableWatch};
 use types::app::Deployment;
 use types::host::{EndCause, EndedJob};
 use types::job::{DownReason, JobState};
+use types::verdict::Outcome;
 use types::{AppId, ProcessType};
 
 use crate::core::observation::{Crash, LastDeployment, Observation};
@@ -146,6 +147,14 @@ fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, u
             let cause = os::text::printable(&Vec::from_iter(notes.map(|(_, note)| note.as_str())).join("; "), 500);
             format!("{cause}; the failed deployment is {:.8}", failed.as_str())
         }),
+        worse: match &progress.verdict {
+            Some(verdict) if verdict.outcome == Outcome::Worse => Some(format!(
+                "v{} does worse than the release before it: {}",
+                verdict.version,
+                os::text::printable(&verdict.summary, 500)
+            )),
+            _ => None,
+        },
         changed_ms: time(finished_at).or(changed_ms).or_else(recorded_ms)?,
         timeout_ms: (!has_own_timer).then_some(u64::from(deploy_timeout) * 1_000),
         detail: os::text::printable(

@@ -631,7 +631,7 @@ endpoints! {
     BUILD_CREATE: post "/apps/:app/builds", Needs::App(Role::AppDeploy), NewBuild => Lines<BuildEvent>, changes("started a build of {app}");
     /// Build and deploy the tar or tar.gz archive in the body. `subject` describes it in the list of builds.
     /// Streams the output and ends with the result. A disconnect cancels the build, and the current release keeps running.
-    BUILD_UPLOAD: post "/apps/:app/builds/upload" ["subject" "no_cache" "update_buildpacks" "settings" "variables_bytes" "from" "arguments" "release"], Needs::App(Role::AppDeploy), Raw => Lines<BuildEvent>,
+    BUILD_UPLOAD: post "/apps/:app/builds/upload" ["subject" "no_cache" "update_buildpacks" "accept_worse" "settings" "variables_bytes" "from" "arguments" "release"], Needs::App(Role::AppDeploy), Raw => Lines<BuildEvent>,
         changes("uploaded code to {app}");
     /// Cancel a running build. The current release keeps running.
     BUILD_CANCEL: post "/apps/:app/builds/:build/cancel", Needs::App(Role::AppDeploy), () => (), changes("cancelled a build of {app}");

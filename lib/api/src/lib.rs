@@ -3,7 +3,7 @@
 //! It declares those of Layer 1, and re-exports those of Layer 0 from `host-api`.
 //!
 //! `rpc` calls the endpoints, `rpc-server` serves them, and `store-client` reads the tables ([`cell`], [`discovery`], [`objects`]).
-//! A few small clients stand beside the declarations that they use: [`barrier`], [`blobs`], [`following`], [`overview`] and [`probes`].
+//! A few small clients stand beside the declarations that they use: [`barrier`], [`blobs`], [`following`], [`overview`], [`probes`] and [`verdicts`].
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
@@ -32,6 +32,7 @@ pub mod router;
 pub mod sink_destination;
 pub mod upgrade;
 pub mod users;
+pub mod verdicts;
 
 pub use host_api::{
     blobs, build, cell, datastore, discovery, host, keyring, logs, metrics, paths, scheduling, stamp, standbys, trust,

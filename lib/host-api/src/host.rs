@@ -24,6 +24,8 @@ pub const JOB: Endpoint<(), HostJob> = Endpoint::get("/host/jobs/:job");
 pub const SIGNAL: Endpoint<Signal, ()> = Endpoint::post("/host/jobs/:job/signal");
 /// The databases and uploads that a job has written outside its volumes.
 pub const STRAY_DATA: Endpoint<(), Vec<host_types::cell::StrayData>> = Endpoint::get("/host/jobs/:job/stray-data");
+/// Send a running job its service's first request, or `GET /`, and get the answer. Redirects are not followed.
+pub const JOB_ANSWER: Endpoint<(), host_types::readiness::Answer> = Endpoint::post("/host/jobs/:job/request");
 /// Freeze a job's processes and stop routing requests to it. Responds once the job is frozen.
 pub const PAUSE: Endpoint<(), HostJob> = Endpoint::post("/host/jobs/:job/pause");
 /// Resume a paused job.

@@ -146,6 +146,9 @@ pub struct ComposeProject {
     /// Whether the services that were rolled back get the files too.
     #[serde(skip_serializing_if = "is_default")]
     pub ends_holds: bool,
+    /// Whether services that answer worse than the running ones are deployed, and stay.
+    #[serde(skip_serializing_if = "is_default")]
+    pub accepts_worse: bool,
     /// Whether the services that are deployed stay so when another fails. Otherwise they return to their previous releases.
     #[serde(skip_serializing_if = "is_default")]
     pub keeps_partial: bool,

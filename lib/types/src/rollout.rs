@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{DeploymentId, ProcessType, ReleaseId};
+use crate::verdict::Verdict;
 
 /// The default of [`Rollout::warmup_s`].
 pub const WARMUP_SECS: u32 = 5;
@@ -40,9 +41,12 @@ pub struct Rollout {
     /// Seconds that a new job without a port and a health check must run before it counts as started. Default: 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warmup_s: Option<u32>,
-    /// Seconds after a deployment in which repeated crashes roll its release back. Default: 300.
+    /// Seconds after a deployment in which repeated crashes or failing requests roll its release back. Default: 300.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub watch_s: Option<u32>,
+    /// Whether a release that answers worse than the running one is deployed, and stays.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub accept_worse: bool,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
@@ -80,9 +84,12 @@ pub struct RolloutChange {
     /// Seconds that a new job without a port and a health check must run before it counts as started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warmup_s: Option<u32>,
-    /// Seconds after a deployment in which repeated crashes roll its release back.
+    /// Seconds after a deployment in which repeated crashes or failing requests roll its release back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub watch_s: Option<u32>,
+    /// Whether a release that answers worse than the running one is deployed, and stays.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accept_worse: Option<bool>,
 }
 
 impl RolloutChange {
@@ -97,8 +104,18 @@ impl RolloutChange {
             share_volumes: self.share_volumes.unwrap_or(before.share_volumes),
             warmup_s: self.warmup_s.or(before.warmup_s),
             watch_s: self.watch_s.or(before.watch_s),
+            accept_worse: self.accept_worse.unwrap_or(before.accept_worse),
         }
     }
+}
+
+/// The advice for a release that answers worse on purpose.
+#[must_use]
+pub fn consent_advice(app: &crate::AppName) -> String {
+    alloc::format!(
+        "to deploy it on purpose: add `--accept-worse` to the command, or `-o accept-worse` to `git push`; \
+         for all releases: `slipway deployments set worse=accept --app {app}`"
+    )
 }
 
 /// One canary step, which sends a share of new requests to the new release for some time. The CLI writes it as
@@ -184,7 +201,13 @@ pub struct Progress {
     /// The process types whose new jobs are left running if they start slowly: they have a volume, and no old job is up.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub may_be_late: BTreeSet<ProcessType>,
-    /// The deployment that this one undoes, because its release crashed soon afterwards.
+    /// Whether the release is compared with the one that it replaces: that one is older, and has jobs.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub compares: bool,
+    /// The verdict on the release, once it is watched or was withdrawn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<Verdict>,
+    /// The deployment that this one undoes, because its release failed soon afterwards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undoes: Option<DeploymentId>,
     /// The id of the project's deployment that this one is part of, if it pauses after its release command until that resumes it.
@@ -216,13 +239,16 @@ impl Progress {
     }
 }
 
-/// A complete deployment that is rolled back if its jobs keep crashing.
+/// A complete deployment that is rolled back if its jobs keep crashing, or its requests fail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Watch {
     /// The deployment.
     pub deployment: DeploymentId,
     /// The end of the watch, in Unix milliseconds.
     pub until_ms: u64,
+    /// Whether its jobs may be meant to exit, so that only requests count.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub may_exit: bool,
 }
 
 /// A phase of a deployment, for display.

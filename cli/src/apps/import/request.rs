@@ -81,6 +81,7 @@ fn settings(contents: &Contents, name: &AppName) -> NewApp {
             share_volumes: Some(old.rollout.share_volumes),
             warmup_s: old.rollout.warmup_s,
             watch_s: old.rollout.watch_s,
+            accept_worse: old.rollout.accept_worse.then_some(true),
         }),
         keep: Some(old.keep),
         visitors: Some(old.visitors.clone()).filter(|visitors| !visitors.is_default()),

@@ -42,7 +42,7 @@ pub(super) struct SourceFlags {
 pub(super) fn deploy(
     context: &Context,
     path: &Path,
-    flags: &SourceFlags,
+    (flags, accept_worse): (&SourceFlags, bool),
     from: Option<&str>,
     (settings, given): (&Settings, &Map),
 ) -> Result<()> {
@@ -71,7 +71,8 @@ pub(super) fn deploy(
         })?;
     }
     let from = from.as_ref().map(|release| release.id.as_str());
-    let upload = Upload { path, included: &flags.include, cache: &flags.cache, settings, variables, from, facts };
+    let upload =
+        Upload { path, included: &flags.include, cache: &flags.cache, settings, variables, from, facts, accept_worse };
     upload.send(context, &controller, &app)
 }
 

@@ -53,10 +53,16 @@ pub(super) struct Tracked<T> {
 impl<T> Tracked<T> {
     /// Fails if any of the flags was given. `kind` is the kind of target that they apply to.
     pub(super) fn reject(&self, kind: &str) -> Result<(), ApiError> {
-        match self.given.is_empty() {
-            true => Ok(()),
-            false => Err(invalid(format!("{} can only be used to deploy {kind}", self.given.join(", ")))),
+        self.reject_except(kind, "")
+    }
+
+    /// The same, but one flag applies to all targets.
+    pub(super) fn reject_except(&self, kind: &str, allowed: &str) -> Result<(), ApiError> {
+        let given = Vec::from_iter(self.given.iter().map(String::as_str).filter(|flag| *flag != allowed));
+        if given.is_empty() {
+            return Ok(());
         }
+        Err(invalid(format!("{} can only be used to deploy {kind}", given.join(", "))))
     }
 }
 

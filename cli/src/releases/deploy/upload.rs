@@ -35,6 +35,7 @@ pub(super) struct Upload<'a> {
     /// The ID of the release to start from.
     pub(super) from: Option<&'a str>,
     pub(super) facts: BuildFacts,
+    pub(super) accept_worse: bool,
 }
 
 impl Upload<'_> {
@@ -77,6 +78,7 @@ impl Upload<'_> {
             ("subject", Some(format!("upload of {}", real.file_name().unwrap_or(real.as_os_str()).display()))),
             ("no_cache", self.cache.no_cache.then(|| "1".to_owned())),
             ("update_buildpacks", self.cache.update_buildpacks.then(|| "1".to_owned())),
+            ("accept_worse", self.accept_worse.then(|| "1".to_owned())),
             ("settings", (!self.settings.is_empty()).then(|| serde_json::to_string(self.settings)).transpose()?),
             ("variables_bytes", (variables_bytes > 0).then(|| variables_bytes.to_string())),
             ("from", self.from.map(str::to_owned)),

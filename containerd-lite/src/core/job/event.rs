@@ -6,7 +6,7 @@ use std::time::Duration;
 use data_dir::stored::Record;
 use host_types::host::StopOrder;
 use host_types::job::{DownReason, JobState};
-use host_types::readiness::Answer;
+use host_types::readiness::Visit;
 
 use super::Peer;
 
@@ -165,10 +165,10 @@ pub enum Found {
 }
 
 /// The outcome of an [`Effect::Request`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
     /// The job's answer.
-    pub answer: Answer,
+    pub visit: Visit,
     /// The answer of another job of its service, if one was wanted and found.
     pub peer: Option<Peer>,
     /// The duration of the request to this job.

@@ -1,14 +1,14 @@
 //! Decides when a web job without a configured health check is up.
 //!
 //! An open port says little: gunicorn opens its port before it loads the app, and a proxy before the app behind it has started. So
-//! the job must answer a request. An answer that is not good is compared with that of another job of the service, because it may be
-//! normal for this app. A job fails here only if another release does better; in all other cases it is up in the end, and its status
-//! has the answer.
+//! the job must answer a request. An answer that is no page is compared with that of another job of the service, because it may be
+//! normal for this app. A job fails here only if another release has a better grade; in all other cases it is up in the end, and its
+//! status has the answer.
 
 use std::time::Duration;
 
 use host_types::Fault;
-use host_types::readiness::{Answer, FirstAnswer};
+use host_types::readiness::{Answer, FirstAnswer, Grade, Visit, WITHIN_START_TIMEOUT};
 use stdx::Instant;
 
 use super::{Effect, Job, Phase, Response};
@@ -16,13 +16,28 @@ use crate::limits::{
     ERROR_GRACE, FIRST_REQUEST_PAUSE_FIRST, FIRST_REQUEST_PAUSE_MAX, FIRST_REQUEST_TIMEOUT, WRONG_PORT_CPU,
 };
 
+/// Requests that confirm a server error. The first one repeats the comparison, and the second shows that the error has outlasted it.
+/// An outage of a database that begins or ends in between is then not held against the release.
+const CONFIRMATIONS: u8 = 2;
+
 /// The answer of another job of the service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     /// Its answer to the same request.
-    pub answer: Answer,
-    /// Whether it runs another release.
-    pub is_other_release: bool,
+    pub visit: Visit,
+    /// The release that it runs.
+    pub release: PeerRelease,
+}
+
+/// The release of a [`Peer`], as the job sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerRelease {
+    /// The job's own.
+    Same,
+    /// The one that the job's release is to replace.
+    Replaced,
+    /// Any other, such as the one that a rollback leaves.
+    Other,
 }
 
 /// The requests of one run.
@@ -35,6 +50,7 @@ pub(super) struct Requests {
     pause: Duration,
     timeout: Duration,
     has_compared: bool,
+    confirmations: u8,
     peer: Option<Peer>,
     /// The last answer, and the time since which the job has given it.
     last: Option<(Answer, Instant)>,
@@ -54,30 +70,48 @@ struct Waited {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum Decision {
     Up,
     Again,
     Failed,
 }
 
-fn judge(answer: Answer, peer: Option<Peer>, waited: Waited) -> Verdict {
-    let peer_is = |test: fn(Answer) -> bool| peer.is_some_and(|peer| test(peer.answer));
-    let was = |test: fn(Answer) -> bool| peer.is_some_and(|peer| peer.is_other_release && test(peer.answer));
-    let when = |has_waited, fails| match (has_waited || waited.is_over, fails) {
-        (false, _) => Verdict::Again,
-        (true, false) => Verdict::Up,
-        (true, true) => Verdict::Failed,
+/// Whether a peer's better answer is held against the job. An earlier release may lack a page that a later one has added, and a
+/// rollback to it must still work.
+fn is_worse(visit: &Visit, peer: &Peer) -> bool {
+    let is_fault = visit.grade() > Grade::Missing && visit.answer != Answer::NotHttp;
+    let counts = match peer.release {
+        PeerRelease::Same => false,
+        PeerRelease::Replaced => true,
+        PeerRelease::Other => is_fault && visit.answer != Answer::Status(503),
     };
-    match answer {
-        Answer::Status(..500) | Answer::Maintenance | Answer::NotHttp => Verdict::Up,
-        // An app that is starting or in maintenance; only time tells which.
-        Answer::Status(503) => when(peer_is(|other| other == Answer::Status(503)), false),
-        Answer::Status(_) if was(Answer::is_good) => when(waited.is_repeated, true),
-        Answer::Status(_) => Verdict::Up,
-        Answer::Gateway(_) => when(false, was(|other| other.is_http() && !matches!(other, Answer::Gateway(_)))),
-        Answer::Nothing if peer_is(Answer::is_http) => when(false, was(Answer::is_http)),
+    counts && visit.grade() > peer.visit.grade()
+}
+
+/// Whether the job may still be starting, so that its answer may improve.
+fn may_improve(visit: &Visit, peer: Option<&Peer>, is_refusable: bool, waited: Waited) -> bool {
+    let peer_answer = peer.map(|peer| peer.visit.answer);
+    match visit.answer {
+        _ if waited.is_over || visit.grade() == Grade::Page => false,
+        Answer::Gateway(_) => true,
+        Answer::Status(503) => peer_answer != Some(Answer::Status(503)),
         // Its protocol may ignore what it does not understand.
-        Answer::Nothing => when(waited.is_idle, false),
+        Answer::Nothing => peer_answer.is_some_and(Answer::is_http) || !waited.is_idle,
+        _ if !is_refusable => false,
+        // An application server answers 404 until it has loaded the app.
+        _ if visit.grade() == Grade::Missing => !(waited.is_repeated && waited.is_idle),
+        _ => !waited.is_repeated,
+    }
+}
+
+fn decide(visit: &Visit, peer: Option<&Peer>, accepts_worse: bool, waited: Waited) -> Decision {
+    let is_refusable = !accepts_worse && peer.is_some_and(|peer| is_worse(visit, peer));
+    if may_improve(visit, peer, is_refusable, waited) {
+        Decision::Again
+    } else if is_refusable {
+        Decision::Failed
+    } else {
+        Decision::Up
     }
 }
 
@@ -85,7 +119,7 @@ impl Job {
     /// The answer with which this run came up.
     #[must_use]
     pub fn first_answer(&self) -> Option<FirstAnswer> {
-        self.first_answer
+        self.first_answer.clone()
     }
 
     pub(super) fn must_answer(&self) -> bool {
@@ -107,6 +141,7 @@ impl Job {
             pause: FIRST_REQUEST_PAUSE_FIRST,
             timeout: FIRST_REQUEST_TIMEOUT,
             has_compared: false,
+            confirmations: 0,
             peer: None,
             last: None,
             quiet_since: None,
@@ -127,8 +162,11 @@ impl Job {
 
     pub(super) fn responded(&mut self, now: Instant, response: Response, effects: &mut Vec<Effect>) {
         let (Some(requests), Phase::Checking { .. }) = (&mut self.requests, &self.phase) else { return };
-        let Response { answer, peer, took, cpu: [cpu_before, cpu] } = response;
-        if !std::mem::replace(&mut requests.has_compared, true) {
+        let Some(request) = &self.facts.first_request else { return };
+        let Response { visit, peer, took, cpu: [cpu_before, cpu] } = response;
+        let answer = visit.answer;
+        // A job that has stopped is asked only once.
+        if !std::mem::replace(&mut requests.has_compared, true) && peer.is_some() {
             requests.peer = peer;
         }
         let since = requests.last.filter(|(last, _)| *last == answer).map_or(now, |(_, since)| since);
@@ -141,27 +179,35 @@ impl Job {
             is_idle: is_quiet && now.since(quiet.0).max(took) >= FIRST_REQUEST_TIMEOUT,
             is_over: now >= requests.last_call,
         };
-        let other_release = requests.peer.filter(|peer| peer.is_other_release).map(|peer| peer.answer);
-        match judge(answer, requests.peer, waited) {
-            Verdict::Up => {
-                (self.requests, self.first_answer) = (None, Some(FirstAnswer { answer, other_release }));
+        let other_release = requests.peer.as_ref().filter(|peer| peer.release != PeerRelease::Same);
+        let other_release = other_release.map(|peer| &peer.visit);
+        let mut decision = decide(&visit, requests.peer.as_ref(), request.accepts_worse, waited);
+        let is_unconfirmed = visit.grade() == Grade::Error && !waited.is_over && requests.confirmations < CONFIRMATIONS;
+        if decision == Decision::Failed && is_unconfirmed {
+            requests.has_compared = requests.confirmations > 0;
+            requests.confirmations += 1;
+            requests.pause = FIRST_REQUEST_PAUSE_FIRST;
+            decision = Decision::Again;
+        }
+        match decision {
+            Decision::Up => {
+                self.first_answer = Some(FirstAnswer::new(visit, other_release));
+                self.requests = None;
                 self.healthy(now, effects);
             }
-            Verdict::Again => {
+            Decision::Again => {
                 // The page may just be slow.
                 requests.timeout *= if took >= requests.timeout { 2 } else { 1 };
                 requests.due = Some(now.after(requests.pause));
                 requests.pause = (requests.pause * 5 / 4).min(FIRST_REQUEST_PAUSE_MAX);
             }
-            Verdict::Failed => {
-                let request = self.facts.first_request.as_deref().unwrap_or_default();
-                let time =
-                    self.facts.check.filter(|_| waited.is_over).map(|time| format!(" after {} s", time.as_secs()));
-                let other = other_release.unwrap_or(Answer::Nothing);
-                let reason = format!(
-                    "{request} got {answer}{}, but {other} from the previous release",
-                    time.unwrap_or_default()
-                );
+            Decision::Failed => {
+                let time = match self.facts.check {
+                    Some(time) if waited.is_over => format!(" {WITHIN_START_TIMEOUT} of {} s", time.as_secs()),
+                    _ => String::new(),
+                };
+                let other = other_release.map(ToString::to_string).unwrap_or_default();
+                let reason = format!("{request} got {visit}{time}, but {other} from the previous release");
                 self.doom(now, Fault::BadResponse.stamp(&reason), effects);
             }
         }

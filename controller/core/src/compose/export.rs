@@ -308,6 +308,7 @@ fn add_items(settings: &mut ServiceSettings, member: &Member) {
                     share_volumes: own.share_volumes.then_some(true),
                     warmup_s: own.warmup_s,
                     watch_s: own.watch_s,
+                    accept_worse: own.accept_worse.then_some(true),
                 });
             }
             Item::Keep(keep) => settings.keep = Some(keep),

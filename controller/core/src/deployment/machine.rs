@@ -399,7 +399,8 @@ impl Machine for Deployer {
         match event {
             Event::Observed(observed) => self.observe(now, observed, effects),
             Event::Abort { by } if self.phase == Phase::Forward => self.go_back(Reason::Aborted { by }, effects),
-            Event::Abort { .. } => {}
+            Event::Withdraw(reason) if self.phase == Phase::Forward => self.go_back(reason, effects),
+            Event::Abort { .. } | Event::Withdraw(_) => {}
             Event::Tick => {
                 if let Some((at, mut observed)) = self.last.take() {
                     if observed.pause == Pause::None {

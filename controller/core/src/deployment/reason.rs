@@ -92,6 +92,13 @@ pub enum Reason {
         /// How that job ended.
         reason: DownReason,
     },
+    /// The new release serves requests worse than the old one.
+    Worse {
+        /// The evidence.
+        summary: String,
+        /// A job to inspect.
+        job: Option<JobId>,
+    },
     /// A job with a volume is not up yet, and is left running.
     StillStarting {
         /// The process type.
@@ -143,6 +150,7 @@ impl Reason {
         match self {
             Reason::Crashed { reason, .. } => reason.fault().unwrap_or(Fault::DeployFailed),
             Reason::StepTimeout { .. } | Reason::Limit { .. } => Fault::DeployTimeout,
+            Reason::Worse { .. } => Fault::ReleaseWorse,
             Reason::StillStarting { .. } => Fault::StillStarting,
             Reason::Command { .. } => Fault::ReleaseCommandFailed,
             Reason::Aborted { .. } => Fault::DeployAborted,
@@ -155,7 +163,7 @@ impl Reason {
     pub fn job(&self) -> Option<&JobId> {
         match self {
             Reason::Crashed { job, .. } | Reason::Command { job, .. } => Some(job),
-            Reason::StillStarting { job, .. } => job.as_ref(),
+            Reason::StillStarting { job, .. } | Reason::Worse { job, .. } => job.as_ref(),
             // The job that has replaced it may have printed nothing yet.
             Reason::StepTimeout { last, .. } => last.as_ref().map(|(job, _)| job),
             Reason::Limit { .. } | Reason::Aborted { .. } | Reason::Recorded { .. } => None,
@@ -186,7 +194,7 @@ impl fmt::Display for Reason {
             }
             Reason::Command { reason, .. } => write!(f, "the release command failed: {reason}"),
             Reason::Aborted { by } => write!(f, "aborted by {by}"),
-            Reason::Recorded { text } => f.write_str(text),
+            Reason::Worse { summary: text, .. } | Reason::Recorded { text } => f.write_str(text),
         }
     }
 }

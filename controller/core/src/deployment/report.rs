@@ -11,8 +11,8 @@ use types::app::{Deployment, Image, ProcessSpec, Release};
 use types::cell::{STRAY_DATA_HOURS, StrayData};
 use types::job::{CheckKind, DEFAULT_MEMORY_BYTES, DownReason, HealthCheck};
 use types::process::{normal_path, quoted, volume_name};
-use types::readiness::{Answer, FirstAnswer, FirstRequest};
-use types::rollout::CommandState;
+use types::readiness::{Answer, FirstAnswer, FirstRequest, Grade, WITHIN_START_TIMEOUT};
+use types::rollout::{CommandState, consent_advice};
 use types::stack::APP_DIR;
 use types::{AppName, Fault, JobId, ProcessType, units};
 
@@ -250,33 +250,41 @@ impl Report<'_> {
         kind: &ProcessType,
         port: u16,
         request: &FirstRequest,
-        first: FirstAnswer,
+        first: &FirstAnswer,
     ) -> Option<String> {
-        let FirstAnswer { answer, other_release } = first;
+        let visit = first.visit();
         let set =
             |check: &str| format!("`slipway process set {kind} --port {port} --check {check} --app {}`", self.app);
-        let got = format!("{request} got {answer}");
+        let got = format!("{request} got {visit}");
         let is_new_code = self.old.is_none_or(|old| old.artifacts.first() != self.new.artifacts.first());
-        Some(match answer {
-            Answer::Status(..500) if !is_new_code => return None,
-            Answer::Status(..500) => format!("{kind} is ready: {got}; to check another path: {}", set("http:/PATH")),
-            Answer::Maintenance => format!("{kind} is in its own maintenance mode: {got}"),
-            Answer::NotHttp => format!("{kind} does not speak HTTP, so only its port was checked"),
-            Answer::Nothing => format!(
+        let warning = |why: &str| {
+            let log = format!("`slipway log --app {}` shows its output", self.app);
+            format!("warning: {got}, and {kind} was deployed because {why}; {log}")
+        };
+        let why = match first.other_release {
+            Some(_) if first.is_worse && self.deployment.rollout.accept_worse => "worse answers are accepted".into(),
+            Some(_) if first.is_worse => "it replaces no older release that has jobs".into(),
+            Some(_) if visit.loops => "the previous release did no better".into(),
+            Some(other) => format!("the previous release gave {other}"),
+            None => "there is no running release to compare with".into(),
+        };
+        Some(match (visit.answer, visit.grade()) {
+            _ if first.is_worse || visit.loops => warning(&why),
+            (Answer::Maintenance, _) => format!("{kind} is in its own maintenance mode: {got}"),
+            (answer, _) if answer.is_guarded() && matches!(first.other_release, Some(Answer::Status(..400))) => {
+                format!("{kind} asks for a login, which the previous release did not: {got}")
+            }
+            (_, Grade::Page | Grade::Missing) if !is_new_code => return None,
+            (_, Grade::Page) => format!("{kind} is ready: {got}"),
+            (_, Grade::Missing) => {
+                format!("{kind} has no page to check: {got}; to check another path: {}", set("http:/PATH"))
+            }
+            (Answer::NotHttp, _) => format!("{kind} does not speak HTTP, so only its port was checked"),
+            (Answer::Nothing, _) if visit.redirected_to.is_none() => format!(
                 "warning: {got}, so only the port of {kind} was checked; if it does not speak HTTP, skip this wait: {}",
                 set("tcp")
             ),
-            Answer::Status(_) | Answer::Gateway(_) => {
-                let why = match other_release {
-                    Some(other) if !other.is_good() => format!("the previous release gave {other}"),
-                    Some(_) => "that may be its maintenance mode".into(),
-                    None => "there is no running release to compare with".into(),
-                };
-                format!(
-                    "warning: {got}, and {kind} was deployed because {why}; `slipway log --app {}` shows its output",
-                    self.app
-                )
-            }
+            _ => warning(&why),
         })
     }
 
@@ -320,13 +328,17 @@ impl Report<'_> {
         let (kind, end) = match reason {
             Reason::Crashed { process_type, reason, .. } => (process_type, Some(reason)),
             Reason::StillStarting { process_type, .. } => return self.still_starting(process_type),
+            Reason::Worse { .. } => {
+                let log = format!("`slipway log --app {}` shows its output", self.app);
+                return Vec::from([log, consent_advice(self.app)]);
+            }
             Reason::StepTimeout { waiting: Waiting::Up { process_type, blocked: 0, .. }, last, .. } => {
                 (process_type, last.as_ref().map(|(_, end)| end))
             }
             _ => return Vec::new(),
         };
         if end.and_then(DownReason::fault) == Some(Fault::BadResponse) {
-            return self.bad_response(kind);
+            return self.bad_response(kind, text_of(end));
         }
         let is_deploy = self.image.is_some() && self.new.description.starts_with("deploy ");
         let Some(spec) = self.new.processes.get(kind).filter(|spec| is_deploy && spec.container.is_none()) else {
@@ -374,18 +386,36 @@ impl Report<'_> {
         lines
     }
 
+    /// Returns the next steps after a complete deployment was rolled back for its requests.
+    #[must_use]
+    pub fn after_rollback(&self) -> Vec<String> {
+        let (app, version) = (self.app, self.new.version);
+        Vec::from([
+            format!("`slipway log --app {app}` shows its output"),
+            format!("to deploy it again on purpose: `slipway rollback v{version} --accept-worse --app {app}`"),
+            format!("to keep releases whatever they do: `slipway deployments set watch=off --app {app}`"),
+        ])
+    }
+
     fn port(&self, kind: &ProcessType) -> u16 {
         let own = self.new.processes.get(kind).and_then(|spec| spec.ports.first()).map(|port| port.port);
         own.or_else(|| types::listening::ranked_ports(self.image?).first().copied()).unwrap_or(WEB_PORT)
     }
 
-    fn bad_response(&self, kind: &ProcessType) -> Vec<String> {
+    fn bad_response(&self, kind: &ProcessType, text: &str) -> Vec<String> {
         let (app, port) = (self.app, self.port(kind));
-        Vec::from([
-            format!("`slipway log --app {app}` shows its output"),
-            format!("to check another path: `slipway process set {kind} --port {port} --check http:/PATH --app {app}`"),
-            format!("to check only the port: `slipway process set {kind} --port {port} --check tcp --app {app}`"),
-        ])
+        let set = |flag: &str| format!("`slipway process set {kind} --port {port} {flag} --app {app}`");
+        let mut lines = Vec::new();
+        if text.contains(WITHIN_START_TIMEOUT) {
+            lines.push(format!("if it starts slowly: {}", set("--start-timeout 5m")));
+        }
+        lines.push(format!("`slipway log --app {app}` shows its output"));
+        if self.old.is_some_and(can_run) && !self.deployment.rollout.accept_worse {
+            lines.push(consent_advice(app));
+        }
+        lines.push(format!("to check another path: {}", set("--check http:/PATH")));
+        lines.push(format!("to check only the port: {}", set("--check tcp")));
+        lines
     }
 
     fn still_starting(&self, kind: &ProcessType) -> Vec<String> {

@@ -34,6 +34,8 @@ pub(super) fn set(
         let woken = awake(app, &deployment.processes).into_iter();
         deployment.processes.extend(woken.filter(|(kind, _)| release.processes.contains_key(kind)));
     }
+    deployment.progress.compares = old.as_ref().is_some_and(|old| old.original_version() < release.original_version())
+        && awake(app, &deployment.old_processes).values().any(|count| *count > 0);
     let replaced = old.as_ref().filter(|old| old.id != release.id && !deployment.rollout.share_volumes);
     // Buildpack apps and earlier releases of images rely on deployments without a gap.
     let mut is_guarded = runs_as_container(controller, release)?;

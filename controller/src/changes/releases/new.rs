@@ -9,6 +9,7 @@ use store_client::StoreClient;
 use types::access::Role;
 use types::app::{App, Map, Release};
 use types::rollout::WhenBusy;
+use types::verdict::AUTOMATIC;
 use types::{ApiError, ArtifactId, Code, DeploymentId, ReleaseId};
 
 use crate::changes::deployments::queue::{self};
@@ -18,6 +19,7 @@ use crate::changes::{self, garbage, images};
 use crate::records::apps::services;
 use crate::records::change::Caller;
 use crate::records::change::{Change, now_text};
+use crate::records::deployments::awaiting_rollback;
 use crate::records::ids::{id_taken, new_id};
 use crate::records::lookup::deployment_under_way;
 use crate::records::routes::ports;
@@ -212,7 +214,11 @@ fn create_from(
         if !new.deploy {
             return Ok((change, (app, release)));
         }
-        let asked = DeployRequest { how: &new.how, by: &caller.principal.name, made_from, awaits, undoes: None };
+        let undoes = match origin {
+            Origin::Rollback(_) if caller.principal.name == AUTOMATIC => awaiting_rollback(controller, &app)?,
+            _ => None,
+        };
+        let asked = DeployRequest { how: &new.how, by: &caller.principal.name, made_from, awaits, undoes };
         let (change, _) = deployments::begin(controller, change, app.clone(), &release, deployment.clone(), asked)?;
         Ok((change, (app, release)))
     })?;

@@ -14,12 +14,12 @@ use types::app::{App, Release};
 use types::compose::{Builder, ComposeProject, META_BUILD, META_PROJECT, ServiceSettings};
 use types::{ApiError, AppId, ArtifactId, Code, Fault};
 
-use super::{check, stored};
+use super::check;
 use crate::changes::images;
 use crate::changes::previews::sleep;
 use crate::endpoints::harms;
 use crate::endpoints::releases::promotion::embedded;
-use crate::operations::compose::observe;
+use crate::operations::compose::{observe, stored};
 use crate::records::change::{self, By, Change, json};
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
@@ -48,9 +48,12 @@ impl Request {
             .map(|how| stored::request(controller, (name, &members), (how, asked.promotes.is_some())))
             .transpose()?;
         let asked = match stored {
-            Some(stored) => {
-                &ComposeProject { expects: asked.expects.clone(), promotes: asked.promotes.clone(), ..stored }
-            }
+            Some(stored) => &ComposeProject {
+                expects: asked.expects.clone(),
+                promotes: asked.promotes.clone(),
+                accepts_worse: asked.accepts_worse,
+                ..stored
+            },
             None => check_client(call, asked, &members).map(|()| asked)?,
         };
         let group = members.home().map(|home| &home.app).filter(|app| app.preview.is_some());
@@ -172,7 +175,7 @@ fn within(call: &Call, group: &App) -> Result<Call, ApiError> {
 
 /// Job counts do not count, and neither do the tags and commands that a dry run leaves for later.
 fn digest(project: &ComposeProject, cluster: &Cluster) -> String {
-    let mut project = ComposeProject { values: [].into(), ..project.clone() };
+    let mut project = ComposeProject { values: [].into(), accepts_worse: false, ..project.clone() };
     project.services.values_mut().for_each(|service| service.artifact = None);
     let mut hash = Sha256::new_with_prefix(json(&project));
     for Member { app, items, volumes, resources, .. } in cluster.members.values() {

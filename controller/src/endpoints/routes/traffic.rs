@@ -1,13 +1,11 @@
 //! Traffic of an app's routes, requested from all routers in parallel.
 
-use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
 use api::controller::Traffic;
 use api::overview::ANSWER_MAX;
-use api::paths;
-use api::router::{REQUESTS, SERVICE, TRAFFIC};
+use api::router::{REQUESTS, TRAFFIC};
 use os::signal::Shutdown;
 use rpc::client::Polled;
 use rpc::{CallError, Client};
@@ -27,10 +25,7 @@ const QUEUED_MAX: usize = 256;
 
 /// Have a thread ask each router.
 fn ask_all(controller: &Controller, ask: impl FnOnce(Client) + Clone + Send + 'static) -> Result<(), ApiError> {
-    let elsewhere = paths::services_at(&controller.run_dir, SERVICE).into_iter().map(|(_, socket)| socket);
-    // A router can write to its directory, and a symlink there could redirect the request.
-    let here = paths::sockets_here(&controller.run_dir, SERVICE).into_iter().filter(|socket| !socket.is_symlink());
-    here.chain(elsewhere).try_for_each(|socket: PathBuf| {
+    routes::router_sockets(controller).into_iter().try_for_each(|socket| {
         let ask = ask.clone();
         let started = os::thread::spawn("traffic", move || ask(Client::socket(&socket).timeout(Some(ANSWER_MAX))));
         started.map(drop).map_err(|error| {

@@ -13,6 +13,7 @@ use types::app::{App, Artifact, Deployment, DeploymentStatus, Release, Share, St
 use types::cell::{OneOff, OneOffState};
 use types::host::StopOrder;
 use types::rollout::{CommandState, ReleaseCommand, WATCH_SECS, Watch};
+use types::verdict::Verdict;
 use types::{ApiError, Code, DeploymentId, ProcessType, ReleaseId, ServiceName};
 
 use super::leaders;
@@ -20,7 +21,7 @@ use crate::changes::datastores;
 use crate::changes::deployments::queue;
 use crate::limits::COMMAND_PLACEMENT_WAIT;
 use crate::records::change::{By, Change, json, now_text};
-use crate::records::deployments::{COMMAND_TYPE, shared, tell, unshare};
+use crate::records::deployments::{COMMAND_TYPE, end_watch, shared, tell, unshare};
 use crate::records::jobs::{tasks, template};
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
@@ -159,6 +160,9 @@ impl Act<'_> {
             for (side, counts) in [(subject.old.as_ref(), counts.0), (Some(&subject.new), counts.1)] {
                 let (Some((release, artifacts)), Some(counts)) = (side, counts) else { continue };
                 let mut spec = template::formation(&subject.app, release, artifacts, counts);
+                if release.id == after.new_release {
+                    formations::compare_with_old(&mut spec, &after);
+                }
                 if after.strategy == Strategy::LeaderLast {
                     // At every step: the lead may have moved since the last one.
                     leaders::spare(&self.controller.store, &mut spec)?;
@@ -282,7 +286,14 @@ impl Act<'_> {
     /// With an `error`, one of its jobs is still starting, and the deployment is recorded as failed.
     pub(super) fn finish(&self, after: Deployment, error: Option<String>) -> Result<Deployment, ApiError> {
         let status = if error.is_some() { DeploymentStatus::Failed } else { DeploymentStatus::Complete };
-        let after = Deployment { error, ..Act::ended(after, status) };
+        let mut after = Deployment { error, ..Act::ended(after, status) };
+        let watch = self.watch(&after);
+        after.progress.verdict = watch.as_ref().map(|watch| Verdict {
+            version: self.subject.new.0.version,
+            summary: "its watch has just begun".to_owned(),
+            until_ms: Some(watch.until_ms),
+            ..Verdict::default()
+        });
         let release = &self.subject.new.0;
         self.tell(&after, |change| {
             // Its settings may have changed meanwhile.
@@ -299,9 +310,11 @@ impl Act<'_> {
             } else if let Some(old) = old {
                 change = change.with(|txn| formations::remove(txn, &app, old));
             }
-            if let Some(watch) = self.watch(&after) {
-                change = change.with(|txn| WATCHED_DEPLOYMENTS.put_in(txn, &[app.id.as_str()], &watch));
-            }
+            change = end_watch(&self.controller.store, change, &app.id)?;
+            change = change.with(|txn| match &watch {
+                Some(watch) => WATCHED_DEPLOYMENTS.put_in(txn, &[app.id.as_str()], watch),
+                None => txn.delete(&WATCHED_DEPLOYMENTS.key(&[app.id.as_str()])),
+            });
             let shown = json(&flynn::app_release(release, after.old_release.as_ref()));
             Ok(change.tell(Some(&app.id), "app_release", release.id.as_str(), shown))
         })?;
@@ -313,15 +326,18 @@ impl Act<'_> {
     /// elsewhere, and a service without a restart policy may be meant to exit.
     fn watch(&self, ended: &Deployment) -> Option<Watch> {
         let Subject { app, new: (new, _), old, .. } = self.subject;
-        let (old, _) = old.as_ref().filter(|_| ended.old_processes.values().any(|count| *count > 0))?;
+        let (old, _) = old.as_ref()?;
+        if !ended.progress.compares && ended.old_processes.values().all(|count| *count == 0) {
+            return None;
+        }
         let mut containers = new.processes.values().filter_map(|spec| spec.container.as_ref());
         let may_exit = containers.any(|container| container.restart != types::container::Restart::Always);
-        let is_managed = app.is_system() || app.datastore().is_some() || may_exit;
+        let is_managed = app.is_system() || app.datastore().is_some();
         let seconds = ended.rollout.watch_s.unwrap_or(WATCH_SECS);
         let is_forward = old.original_version() < new.original_version();
         let is_watched = ended.error.is_none() && seconds > 0 && is_forward && !is_managed;
         let until_ms = os::clock::wall().unix_millis() + u64::from(seconds) * 1_000;
-        is_watched.then(|| Watch { deployment: ended.id.clone(), until_ms })
+        is_watched.then(|| Watch { deployment: ended.id.clone(), until_ms, may_exit })
     }
 
     /// The old formation is as it was; nothing is asked for of the new release any more.

@@ -1,6 +1,7 @@
 //! An in-memory mirror of the cell, and each deployment's observation of it.
 
 mod rows;
+mod serving;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use types::cell::{FormationCondition, FormationSpec, JobTemplate, OneOff, OneOff
 use types::host::{Claim, EndCause, EndedJob, Host, HostState};
 use types::job::{DownReason, JobState, JobStatus, Lifecycle};
 use types::limit::AtLimit;
-use types::readiness::{FirstAnswer, FirstRequest};
+use types::readiness::{FirstAnswer, FirstRequest, WITHIN_START_TIMEOUT};
 use types::rollout::CommandState;
 use types::{AppId, Fault, JobId, ProcessType, ReleaseId};
 
@@ -382,8 +383,8 @@ impl Mirror {
         let late = |(claim, status): (&Claim, &JobStatus)| {
             let without_app = || {
                 let request = claim.spec.service.as_ref()?.first_request.as_ref()?;
-                let answer = status.first_answer.filter(|first| first.lacks_app())?.answer;
-                Some(Fault::BadResponse.stamp(&format!("gave only {answer} to {request} within its start timeout")))
+                let answer = status.first_answer.as_ref().filter(|first| first.lacks_app())?.answer;
+                Some(Fault::BadResponse.stamp(&format!("gave only {answer} to {request} {WITHIN_START_TIMEOUT}")))
             };
             let reason = DownReason::Failed { reason: status.overdue.clone().or_else(without_app)? };
             (!status.state.is_down()).then(|| failure(&claim.job, &claim.spec.process_type, &reason, 0, 0))
@@ -395,11 +396,11 @@ impl Mirror {
     pub(super) fn first_answers<'a>(
         &'a self,
         record: &'a Deployment,
-    ) -> BTreeMap<&'a ProcessType, (u16, &'a FirstRequest, FirstAnswer)> {
-        let answer = |(claim, status): (&'a Claim, &JobStatus)| {
+    ) -> BTreeMap<&'a ProcessType, (u16, &'a FirstRequest, &'a FirstAnswer)> {
+        let answer = |(claim, status): (&'a Claim, &'a JobStatus)| {
             let service = claim.spec.service.as_ref()?;
             let port = status.chosen_port.unwrap_or(service.port);
-            Some((&claim.spec.process_type, (port, service.first_request.as_ref()?, status.first_answer?)))
+            Some((&claim.spec.process_type, (port, service.first_request.as_ref()?, status.first_answer.as_ref()?)))
         };
         self.new_jobs(record).filter_map(answer).into_map()
     }

@@ -5,11 +5,12 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use controller_core::deployment::{Command, Counts, Deployer as Moves, Effect, Event, Observed, Report, Side};
+use controller_core::deployment::{Command, Counts, Deployer as Moves, Effect, Event, Observed, Reason, Report, Side};
 use stdx::{Instant, Machine};
 use store_client::table::Row;
 use types::app::{Deployment, DeploymentStatus};
 use types::rollout::CommandState;
+use types::verdict::Verdict;
 use types::{ApiError, Code, DeploymentId};
 
 use super::log_tail::{self, LogTail};
@@ -143,6 +144,17 @@ impl Running {
             self.refused(context, &error);
         }
         self.retry_at = Some(os::clock::now().after(AGAIN));
+    }
+
+    /// Roll back, because the release is broken. If that is not recorded, the verdict is repeated.
+    pub(super) fn withdraw(&mut self, context: &Context<'_>, reason: Reason) {
+        let (mut effects, now) = (Vec::new(), os::clock::now());
+        let (observed, before) = (self.observe(context, now), self.machine.clone());
+        self.machine.handle(now, Event::Withdraw(reason), &mut effects);
+        if let Err(error) = effects.into_iter().try_for_each(|effect| self.execute(context, &observed, effect)) {
+            log::warn!(deployment:% = self.record.id, error:% = error; "failed to withdraw a release; retrying");
+            self.machine = before;
+        }
     }
 
     /// A step that can never be done must not be tried for ever.
@@ -314,6 +326,9 @@ impl Running {
         let progress = &mut after.progress;
         if let Effect::Rollback(reason) | Effect::LeaveRunning(reason) = effect {
             progress.advice = self.subject.report(&self.record).advice(reason);
+        }
+        if let Effect::Rollback(Reason::Worse { summary, .. }) = effect {
+            progress.verdict = Some(Verdict::rolled_back(self.subject.new.0.version, summary.clone()));
         }
         (progress.step_ms, progress.all_ms, progress.waiting) = (0, millis(observed.all), None);
         if let (Some(command), Command::Over) = (&mut progress.command, &observed.command) {

@@ -1,39 +1,44 @@
-//! Rolls back a release whose jobs keep crashing soon after its deployment has completed.
+//! Watches complete deployments: records the verdict on each release, and has one rolled back that keeps crashing or fails its requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
-use api::controller::HowToDeploy;
-use api::objects::WATCHED_DEPLOYMENTS;
+use api::objects::{DEPLOYMENTS, WATCHED_DEPLOYMENTS};
 use controller_core::deployment::{Reason, keeps_crashing};
+use controller_core::verdict::Finding;
 use stdx::Instant;
 use store_client::table::{Row, TableEvent};
-use store_client::{Repeat, Txn};
-use types::app::{Deployment, DeploymentStatus, Release};
-use types::rollout::{RolloutChange, Watch};
-use types::{ApiError, Code, DeploymentId};
+use types::app::Deployment;
+use types::rollout::Watch;
+use types::verdict::{Outcome, Verdict};
+use types::{ApiError, Code};
 
-use super::LOOK;
-use super::execute::Subject;
+use super::inspections::Inspections;
 use super::mirror::Mirror;
-use crate::changes::deployments::{DeployRequest, begin};
-use crate::changes::log_tail;
-use crate::records::change::{By, Change, now_text};
+use super::{LOOK, undo};
+use crate::records::change::{By, Change};
 use crate::records::deployments::tell;
-use crate::records::ids::uuid_of;
 use crate::records::state::Controller;
-use crate::records::{resources, secrets};
 
-/// The author of automatic rollbacks.
-const BY: &str = "slipway";
+/// The interval at which the figures of a verdict are written again while its outcome stays.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+
+struct Watched {
+    record: Deployment,
+    /// The time at which it was read or written.
+    written_at: Instant,
+    /// Whether an earlier leader has found it worse. That evidence is lost, so later requests cannot outweigh it.
+    was_worse: bool,
+}
 
 /// The watched deployments, by app.
 #[derive(Default)]
 pub(super) struct Watches {
     rows: BTreeMap<String, Row<Watch>>,
-    /// The records of their deployments, once read.
-    records: BTreeMap<String, Deployment>,
+    /// Their deployments, once read.
+    records: BTreeMap<String, Watched>,
     /// The threads that start rollbacks. They first ask a host for a log, which may not answer.
     undoing: BTreeMap<String, JoinHandle<()>>,
     look_at: Option<Instant>,
@@ -42,15 +47,39 @@ pub(super) struct Watches {
 impl Watches {
     pub(super) fn apply(&mut self, event: TableEvent<Watch>) {
         let _ = event.apply(&mut self.rows);
-        self.records.retain(|app, record| self.rows.get(app).is_some_and(|row| row.value.deployment == record.id));
+        self.records.retain(|app, Watched { record, .. }| {
+            self.rows.get(app).is_some_and(|row| row.value.deployment == record.id)
+        });
     }
 
     pub(super) fn apps(&self) -> impl Iterator<Item = &String> {
         self.rows.keys()
     }
 
+    pub(super) fn records(&self) -> impl Iterator<Item = &Deployment> {
+        self.records.values().map(|watched| &watched.record)
+    }
+
+    /// Drop the records of an earlier term.
+    pub(super) fn clear_records(&mut self) {
+        self.records.clear();
+    }
+
+    /// Read the deployments of new watches.
+    pub(super) fn read_records(&mut self, controller: &Controller) {
+        for (app, row) in &self.rows {
+            if !self.records.contains_key(app)
+                && let Ok(found) = controller.deployment(row.value.deployment.as_str())
+            {
+                let was_worse = found.value.progress.verdict.as_ref().is_some_and(|one| one.outcome == Outcome::Worse);
+                self.records
+                    .insert(app.clone(), Watched { record: found.value, written_at: os::clock::now(), was_worse });
+            }
+        }
+    }
+
     /// Start the rollbacks that are due, and end the watches whose time is over. Whatever fails is done again at the next look.
-    pub(super) fn look(&mut self, controller: &Arc<Controller>, mirror: &Mirror) {
+    pub(super) fn look(&mut self, controller: &Arc<Controller>, mirror: &Mirror, inspections: &Inspections) {
         let now = os::clock::now();
         if self.look_at.is_some_and(|at| now < at) {
             return;
@@ -61,93 +90,97 @@ impl Watches {
             if self.undoing.contains_key(app) {
                 continue;
             }
-            if !self.records.contains_key(app) {
-                let found = controller.deployment(row.value.deployment.as_str());
-                self.records.extend(found.ok().map(|found| (app.clone(), found.value)));
-            }
-            let crashing = self.records.get(app).and_then(|record| {
-                let mut failures = Vec::from_iter(mirror.ended_unasked(record, row.revision));
-                failures.sort_by_key(|(revision, _)| *revision);
-                let failures = Vec::from_iter(failures.into_iter().map(|(_, failure)| failure));
-                Some((record.clone(), keeps_crashing(&mirror.wanted(record), &failures)?))
-            });
-            if os::clock::wall().unix_millis() >= row.value.until_ms {
-                end(controller, row);
-            } else if let Some((record, reason)) = crashing {
-                let (controller, row) = (Arc::clone(controller), row.clone());
+            let is_over = os::clock::wall().unix_millis() >= row.value.until_ms;
+            let Some(Watched { record, written_at, was_worse }) = self.records.get_mut(app) else {
+                if is_over {
+                    record_verdict(controller, row, None);
+                }
+                continue;
+            };
+            let finding = inspections.finding(&record.id);
+            if !is_over && let Some(reason) = reason_to_undo(mirror, row, record, finding) {
+                let (controller, row, record) = (Arc::clone(controller), row.clone(), record.clone());
                 let thread = os::thread::spawn("roll-back", move || roll_back(&controller, &row, record, &reason));
                 self.undoing.extend(thread.ok().map(|thread| (app.clone(), thread)));
+                continue;
+            }
+            // A controller of an earlier release has begun this watch.
+            let Some(before) = record.progress.verdict.clone() else {
+                if is_over {
+                    record_verdict(controller, row, None);
+                }
+                continue;
+            };
+            let finding = finding.filter(|finding| !(*was_worse && matches!(finding, Finding::Good(_))));
+            let until_ms = if is_over { None } else { Some(row.value.until_ms) };
+            let verdict = Verdict { until_ms, ..updated(&before, finding) };
+            let is_stale = verdict != before && now.since(*written_at) >= REFRESH_INTERVAL;
+            if (is_over || is_stale || verdict.outcome != before.outcome)
+                && record_verdict(controller, row, Some(&verdict))
+            {
+                (record.progress.verdict, *written_at) = (Some(verdict), now);
             }
         }
     }
 }
 
-fn end(controller: &Controller, row: &Row<Watch>) {
-    let key = WATCHED_DEPLOYMENTS.key(&[&row.id]);
-    if let Err(error) = controller.store.txn(Txn::new().if_unchanged(&key, row.revision).delete(&key), Repeat::Harmless)
-    {
-        log::debug!(app:% = row.id, error:% = os::text::chain(&error); "failed to end a watch; retrying");
+fn reason_to_undo(mirror: &Mirror, row: &Row<Watch>, record: &Deployment, finding: Option<&Finding>) -> Option<Reason> {
+    let mut failures = Vec::from_iter(mirror.ended_unasked(record, row.revision));
+    failures.sort_by_key(|(revision, _)| *revision);
+    let failures = Vec::from_iter(failures.into_iter().map(|(_, failure)| failure));
+    match (keeps_crashing(&mirror.wanted(record), &failures), finding) {
+        (Some(reason), _) if !row.value.may_exit => Some(reason),
+        (_, Some(Finding::Broken(summary, job))) => Some(Reason::Worse { summary: summary.clone(), job: job.clone() }),
+        _ => None,
     }
 }
 
-fn roll_back(controller: &Controller, row: &Row<Watch>, mut failed: Deployment, reason: &Reason) {
-    failed.error = Some(reason.fault().stamp(&format!("rolled back after its deployment: {reason}")));
-    failed.error = reason.job().map(|job| log_tail::explained(controller, &failed, job)).or(failed.error);
-    (failed.status, failed.finished_at) = (DeploymentStatus::Failed, Some(now_text()));
-    match controller.writer.commit(By::Platform, || Ok((undo(controller, row, &failed, reason)?, ()))) {
-        Ok(_) => log::warn!(deployment:% = failed.id, reason:% = reason; "a deployed release keeps crashing"),
-        // Another deployment is under way, and ends the watch if it succeeds.
-        Err(error) if error.retryable || error.code == Code::Conflict => {}
-        Err(error) => {
-            log::warn!(deployment:% = failed.id, error:% = error; "a release that keeps crashing cannot be rolled back");
-            end(controller, row);
-        }
-    }
-}
-
-/// The change that records the failure and deploys the previous release. It is empty if the app has moved on.
-fn undo(controller: &Controller, row: &Row<Watch>, failed: &Deployment, reason: &Reason) -> Result<Change, ApiError> {
-    if WATCHED_DEPLOYMENTS.get(&controller.store, &[&row.id])?.is_none_or(|now| now.revision != row.revision) {
-        return Ok(Change::new());
-    }
-    let change = Change::new().with(|txn| txn.delete(&WATCHED_DEPLOYMENTS.key(&[&row.id])));
-    let subject = Subject::load(controller, failed)?;
-    let report = subject.report(failed);
-    let Some(old) = report.old.filter(|_| subject.app.release.as_ref() == Some(&failed.new_release)) else {
-        return Ok(change);
+/// The verdict after a finding. One that has too few requests, as after a change of the leader, leaves an earlier result.
+fn updated(before: &Verdict, finding: Option<&Finding>) -> Verdict {
+    let (outcome, summary) = match finding {
+        Some(Finding::Good(summary)) => (Outcome::Good, summary),
+        Some(Finding::Worse(summary) | Finding::Broken(summary, _)) => (Outcome::Worse, summary),
+        Some(Finding::NotJudged(summary)) if before.outcome == Outcome::NotJudged => (Outcome::NotJudged, summary),
+        Some(Finding::NotJudged(_)) | None => (before.outcome, &before.summary),
     };
-    if loses_volume(report.new, old) || loses_resource(controller, failed, report.new, old)? {
-        return Ok(change);
+    Verdict { outcome, summary: summary.clone(), ..*before }
+}
+
+/// Write the verdict of a watch, and end the watch unless the verdict is open. Returns whether that was done.
+fn record_verdict(controller: &Controller, row: &Row<Watch>, verdict: Option<&Verdict>) -> bool {
+    let written = controller.writer.commit(By::Platform, || Ok((with_verdict(controller, row, verdict)?, ())));
+    if let Err(error) = &written {
+        log::debug!(app:% = row.id, error:% = error; "failed to record a verdict; retrying");
     }
-    let mut failed = failed.clone();
-    failed.progress.notes = Vec::from_iter(report.command_has_run());
-    let cause = format!("v{} was rolled back to v{}: {reason}", report.new.version, old.version);
-    let notes = [cause].into_iter().chain(report.command_has_run()).collect();
-    let hurried = RolloutChange { canary: Some(Vec::new()), settle_s: Some(0), ..RolloutChange::default() };
-    let how = HowToDeploy { rollout: Some(hurried), ..HowToDeploy::default() };
-    let id = DeploymentId::parse(&uuid_of(&format!("{}/undo", failed.id))).expect("a UUID is an id");
-    let request =
-        DeployRequest { how: &how, by: BY, made_from: None, awaits: None, undoes: Some((failed.id.clone(), notes)) };
-    Ok(begin(controller, tell(change, &failed), subject.app.clone(), old, id, request)?.0)
+    written.is_ok()
 }
 
-/// Whether the old release lacks a volume of the new one. It would start without the data, and write beside it.
-fn loses_volume(new: &Release, old: &Release) -> bool {
-    new.processes.iter().any(|(kind, spec)| {
-        let before = old.processes.get(kind);
-        before.is_some_and(|before| spec.volumes.iter().any(|volume| !before.volumes.contains(volume)))
-    })
+fn with_verdict(controller: &Controller, row: &Row<Watch>, verdict: Option<&Verdict>) -> Result<Change, ApiError> {
+    let Some(mut change) = undo::while_watched(controller, row)? else { return Ok(Change::new()) };
+    if verdict.is_none_or(|verdict| verdict.until_ms.is_none()) {
+        change = change.with(|txn| txn.delete(&WATCHED_DEPLOYMENTS.key(&[&row.id])));
+    }
+    let stored = DEPLOYMENTS.get(&controller.store, &[row.value.deployment.as_str()])?;
+    let Some((Row { value: mut record, .. }, verdict)) = stored.zip(verdict) else { return Ok(change) };
+    let before = record.progress.verdict.replace(verdict.clone()).unwrap_or_default();
+    // Clients that follow events take each one with the status `complete` for a deployment.
+    if verdict.outcome == Outcome::Worse && before.outcome != Outcome::Worse {
+        return Ok(tell(change, &record));
+    }
+    Ok(change.with(|txn| DEPLOYMENTS.put_in(txn, &[record.id.as_str()], &record)))
 }
 
-/// Whether the old release lacks the credentials of one of the app's resources. It would fail, or write to another database.
-fn loses_resource(
-    controller: &Controller,
-    failed: &Deployment,
-    new: &Release,
-    old: &Release,
-) -> Result<bool, ApiError> {
-    let own = resources::of_app(&controller.store, &failed.app)?.into_iter();
-    let own = own.map(|row| secrets::open_resource(controller, row.value)).collect::<Result<Vec<_>, _>>()?;
-    let (new, old) = (secrets::open(controller, new.clone())?, secrets::open(controller, old.clone())?);
-    Ok(appspec::next_release::lost_resources(&own, &new.env, &old.env).next().is_some())
+fn roll_back(controller: &Controller, row: &Row<Watch>, failed: Deployment, reason: &Reason) {
+    let (id, before) = (failed.id.clone(), failed.progress.verdict.clone());
+    let obstacle = match undo::run(controller, row, failed, reason) {
+        Ok(None) => return log::warn!(deployment:% = id, reason:% = reason; "a deployed release has failed"),
+        Ok(Some(obstacle)) => obstacle.to_owned(),
+        // Another deployment is under way, and ends the watch if it succeeds.
+        Err(error) if error.retryable || error.code == Code::Conflict => return,
+        Err(error) => error.message,
+    };
+    log::warn!(deployment:% = id, obstacle; "a release that has failed cannot be rolled back");
+    let summary = format!("{reason}; it was not rolled back, because {obstacle}");
+    let verdict = before.map(|before| Verdict { outcome: Outcome::Worse, summary, until_ms: None, ..before });
+    record_verdict(controller, row, verdict.as_ref());
 }

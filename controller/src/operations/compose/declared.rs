@@ -24,7 +24,9 @@ pub(crate) fn apply(
     let plan = compose::plan_declared(&member, &declared.settings, &declared.prefixes)?;
     let cluster = Cluster { members: [(plan.change.service.clone(), member)].into(), ..Cluster::default() };
     let failure = |(_, step): &(_, Step)| {
-        let error = Executor { controller, caller, run: None }.execute(&cluster, &plan.change, step).err()?;
+        let error = Executor { controller, caller, run: None, accepts_worse: false }
+            .execute(&cluster, &plan.change, step)
+            .err()?;
         Some(match step {
             Step::Set(item) => format!("{} was not set: {}", item.key(), error.told()),
             Step::Unset(item) => format!("{} was not removed: {}", item.key(), error.told()),

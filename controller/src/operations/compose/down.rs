@@ -29,7 +29,11 @@ pub(super) fn step(
             // Another app may have become that service since the request.
             for (_, step) in plan.steps.iter().filter(|_| group.get(service) == Some(&cluster.members[service].app.id))
             {
-                let taken = Executor { controller, caller, run: None }.execute(&cluster, &plan.change, step);
+                let taken = Executor { controller, caller, run: None, accepts_worse: false }.execute(
+                    &cluster,
+                    &plan.change,
+                    step,
+                );
                 taken.map_err(|error| of_service(service, error))?;
             }
         }

@@ -47,6 +47,8 @@ pub(super) struct Executor<'a> {
     pub(super) caller: &'a Caller,
     /// The id of the project's deployment, for which deployments pause after their release commands.
     pub(super) run: Option<&'a str>,
+    /// Whether the request accepts releases that answer worse.
+    pub(super) accepts_worse: bool,
 }
 
 pub(crate) fn of_service(service: &str, error: ApiError) -> ApiError {
@@ -328,7 +330,8 @@ impl Executor<'_> {
             target.env.insert(name.clone(), secrets::generate(SecretFormat::Hex, GENERATED_DIGITS));
         }
         let (artifacts, processes) = target.code();
-        let mut rollout = RolloutChange::default();
+        let mut rollout =
+            RolloutChange { accept_worse: self.accepts_worse.then_some(true), ..RolloutChange::default() };
         if !target.is_exclusive() && target.native.is_none() {
             rollout.share_volumes = Some(true);
         }

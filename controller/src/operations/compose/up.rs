@@ -211,7 +211,12 @@ impl Run<'_, '_> {
         if self.up.steps > STEPS_MAX * (self.project.services.len() + cluster.members.len()) {
             return Err(changed_meanwhile(service));
         }
-        let executor = Executor { controller: self.controller, caller: self.caller, run: Some(&self.up.input) };
+        let executor = Executor {
+            controller: self.controller,
+            caller: self.caller,
+            run: Some(&self.up.input),
+            accepts_worse: self.project.accepts_worse,
+        };
         let outcome = executor.execute(cluster, &plan.change, step);
         let started = match outcome {
             Ok(started) => started,

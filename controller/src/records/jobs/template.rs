@@ -86,7 +86,7 @@ fn template(
     job.args = command_line(artifacts, process_type, spec);
     if let Some(service) = job.service.as_mut().filter(|service| must_answer(app, process_type, spec, service)) {
         // The formation's record gives it the name of a route, if there is one.
-        service.first_request = Some(FirstRequest { host: "localhost".to_owned(), path: "/".to_owned(), https: false });
+        service.first_request = Some(FirstRequest::local());
     }
     if let Some(kind) = app.datastore() {
         // Still a tenant. Its host restarts it, since it can run nowhere else; an image gives it programs and nothing more.

@@ -5,6 +5,7 @@ use rpc::endpoint::percent_encode;
 use serde_json::{Value, json};
 use types::compose::ComposeAction;
 use types::project::MergePlan;
+use types::verdict::Outcome;
 
 use super::messages::{BRANCH, Report, Target, is_branch, is_commit};
 
@@ -137,7 +138,13 @@ impl Dialect {
         let (state, gitlab, description) = match report.status {
             HeadStatus::Unapproved => ("pending", "pending", "A maintainer must approve this commit for a preview"),
             HeadStatus::Building => ("pending", "running", "Building and deploying"),
-            HeadStatus::Deployed => ("success", "success", "Deployed"),
+            HeadStatus::Deployed => match report.verdict {
+                None => ("success", "success", "Deployed"),
+                Some(Outcome::NotJudged) => ("success", "success", "Deployed, and not judged"),
+                Some(Outcome::Good) => ("success", "success", "Deployed, and it serves requests no worse"),
+                Some(Outcome::Worse) => ("failure", "failed", "Deployed, but it serves requests worse"),
+                Some(Outcome::RolledBack) => ("failure", "failed", "Rolled back after its deployment"),
+            },
             HeadStatus::Skipped => ("success", "success", "Skipped: there is nothing new to deploy"),
             HeadStatus::Failed => ("failure", "failed", "The build or the deployment failed"),
             HeadStatus::Closed if report.target == BRANCH => {
@@ -170,6 +177,9 @@ impl Dialect {
     pub(crate) fn comment(self, app: &str, report: &Report, id: Option<u64>) -> Change {
         let commit = format!("{:.7}", report.commit);
         let news = match report.status {
+            HeadStatus::Deployed if report.verdict == Some(Outcome::RolledBack) => {
+                format!("was rolled back from {commit}. `slipway deployments` of the preview shows why")
+            }
             HeadStatus::Deployed => format!("runs {commit}"),
             HeadStatus::Failed => format!("could not be deployed with {commit}. `slipway repo --app {app}` shows why"),
             HeadStatus::Skipped => format!("is unchanged, because no path filter matches {commit}"),

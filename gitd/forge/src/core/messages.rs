@@ -248,6 +248,9 @@ pub struct Report {
     /// For a pull request of a project, the effect of its commit on that project.
     #[serde(default)]
     pub merge: Option<MergePlan>,
+    /// The verdict on the commit's releases. Its evidence is not posted either.
+    #[serde(default)]
+    pub verdict: Option<types::verdict::Outcome>,
     /// Whether the pull request's comment is written.
     pub has_comment: bool,
     /// The id of that comment, if it exists.

@@ -11,6 +11,7 @@ use stdx::Instant;
 use stdx::IntoTree as _;
 use types::AppName;
 use types::project::MergePlan;
+use types::verdict::Outcome;
 
 use super::messages::{BRANCH, Checks, Failure, Poll, Report, Reported, Snapshot, Target, Tip};
 use super::pace::{Pace, RUNNING_INTERVAL};
@@ -336,7 +337,10 @@ impl Tracker {
         let is_paused = target == BRANCH && running.is_cancelled && is_failure;
         match ending {
             _ if is_paused => set(&mut built, HeadStatus::Queued, ""),
-            Ending::Deployed => set(&mut built, HeadStatus::Deployed, ""),
+            Ending::Deployed => {
+                set(&mut built, HeadStatus::Deployed, "");
+                (built.verdict, built.is_watched) = (None, true);
+            }
             Ending::Unchanged(_) => {
                 set(&mut built, HeadStatus::Skipped, "it changes no file that the path filters match")
             }
@@ -373,6 +377,23 @@ impl Tracker {
         let runs = if commit == Some(&head.commit) { runs } else { format!("since replaced by other files; {runs}") };
         if head.runs.as_ref() != Some(&runs) {
             (head.runs, head.reported) = (Some(runs), None);
+        }
+    }
+
+    /// The deployed commits whose verdicts may still change.
+    pub fn watched(&self) -> impl Iterator<Item = (Target, &Head)> {
+        let watched = self.heads.iter().filter(|(_, head)| head.status == HeadStatus::Deployed && head.is_watched);
+        watched.map(|(target, head)| (*target, head))
+    }
+
+    /// Takes the verdict on a target's commit. Its status is posted again if that has changed.
+    pub fn observe_verdict(&mut self, target: Target, verdict: Option<Outcome>, is_open: bool) {
+        let Some(head) = self.heads.get_mut(&target) else { return };
+        head.is_watched = is_open;
+        // Each status costs a request, and few are allowed. Only a bad verdict cannot wait.
+        let is_due = !is_open || verdict >= Some(Outcome::Worse);
+        if is_due && head.verdict != verdict {
+            (head.verdict, head.reported) = (verdict, None);
         }
     }
 
@@ -591,10 +612,10 @@ fn unpassed(checks: Option<&Checks>) -> Option<String> {
 }
 
 fn report(target: Target, head: &Head) -> Report {
-    let Head { branch, commit, status, url, urls, runs, merge, comment, .. } = head.clone();
+    let Head { branch, commit, status, url, urls, runs, merge, verdict, comment, .. } = head.clone();
     let has_comment =
         target != BRANCH && (comment.is_some() || matches!(status, HeadStatus::Deployed | HeadStatus::Failed));
-    Report { target, branch, commit, status, url, urls, runs, merge, has_comment, comment }
+    Report { target, branch, commit, status, url, urls, runs, merge, verdict, has_comment, comment }
 }
 
 #[cfg(test)]

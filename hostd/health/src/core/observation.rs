@@ -203,6 +203,8 @@ pub struct LastDeployment {
     pub detail: String,
     /// Why it undoes another one, if it is an automatic rollback.
     pub undone: Option<String>,
+    /// The evidence that its release serves requests worse than the previous one, if it does and still runs.
+    pub worse: Option<String>,
     /// The timeout of its current step, in milliseconds; `None` while it is paused, or in a step with a timer of its own.
     pub timeout_ms: Option<u64>,
     /// The time of its last change, in Unix milliseconds.

@@ -245,6 +245,16 @@ fn of_deployment(objects: &Objects, id: &AppId, deployment: &LastDeployment, now
     let age_ms = now_ms.saturating_sub(deployment.changed_ms);
     let detail = &deployment.detail;
     let (code, evidence, next) = match deployment.status {
+        DeploymentStatus::Complete if let Some(evidence) = &deployment.worse => {
+            if age_ms > FAILED_DEPLOYMENT_MS {
+                return None;
+            }
+            (
+                Fault::ReleaseWorse,
+                format!("{app}: {evidence}"),
+                "lists it; `slipway rollback` deploys the previous release",
+            )
+        }
         DeploymentStatus::Complete => {
             let cause = deployment.undone.as_ref().filter(|_| age_ms <= FAILED_DEPLOYMENT_MS)?;
             (

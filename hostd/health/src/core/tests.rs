@@ -136,6 +136,7 @@ fn deploy(seen: &mut Observation, status: DeploymentStatus, detail: &str, ago_ms
     let last = LastDeployment {
         status,
         undone: None,
+        worse: None,
         detail: detail.to_owned(),
         timeout_ms: Some(2 * MINUTE),
         changed_ms: NOW_MS - ago_ms,
@@ -295,6 +296,10 @@ fn problems_of_an_app_have_one_alert_each() {
         (Fault::OomKilled, Warning, |seen| crash(seen, &OOM, &[100])),
         (Fault::NoMemoryLeft, Critical, block),
         (Fault::DeployTimeout, Warning, |seen| deploy(seen, DeploymentStatus::Failed, "late (deploy_timeout)", MINUTE)),
+        (Fault::ReleaseWorse, Warning, |seen| {
+            deploy(seen, DeploymentStatus::Complete, "", MINUTE);
+            seen.deployments.iter_mut().flatten().for_each(|(_, last)| last.worse = Some("v2 does worse".into()));
+        }),
         (Fault::DeploymentStuck, Warning, |seen| deploy(seen, DeploymentStatus::RollingBack, "waits", 3 * MINUTE)),
         (Fault::TaskFailing, Warning, |seen| task(seen, NOW_MS, &[Outcome::Done, Outcome::Failed, Outcome::Skipped])),
         (Fault::TaskMissed, Warning, |seen| task(seen, NOW_MS - MINUTE, &[Outcome::Failed])),

@@ -67,6 +67,9 @@ pub struct NewBuild {
     pub no_cache: bool,
     /// Fetch the latest version of each buildpack URL instead of the pinned one.
     pub update_buildpacks: bool,
+    /// Deploy and keep the release even if it answers worse than the running one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accept_worse: bool,
     /// A repository to fetch instead, as an `https`, `http` or `git` URL. `#NAME` selects a branch, tag or commit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub git_url: Option<Confidential>,

@@ -333,6 +333,12 @@ pub struct Head {
     /// For a pull request of a project, the effect of its commit on that project.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merge: Option<types::project::MergePlan>,
+    /// The worst verdict on the releases of the commit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<types::verdict::Outcome>,
+    /// Whether the commit is deployed, and its verdict is not final.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_watched: bool,
     /// The number of its builds that were interrupted.
     pub interruptions: u32,
     /// The status that the forge was last given for this commit.

@@ -225,8 +225,9 @@ faults! {
              "for an image that listens on no port: `slipway deploy IMAGE --worker`"];
         /// A new web job does not answer its first request properly.
         BadResponse = "bad_response", StartFailed,
-            "Without a configured health check, a new web job must answer one request. It gave a server error or no response where the running release gives a proper one, or only its proxy has started.",
+            "Without a configured health check, a new web job must answer one request. After its redirects, it answered worse than the running release, or only its proxy has started.",
             ["`slipway log` shows the job's output",
+             "to deploy it on purpose: `--accept-worse`, or `git push -o accept-worse`",
              "to check another path: `slipway process set TYPE --port PORT --check http:/PATH`; to check only the port: `--check tcp`"];
         /// A job with a volume has not come up in time, and is left running.
         StillStarting = "still_starting", DeployFailed,
@@ -388,7 +389,7 @@ faults! {
             ["fix the line, for example to `web: node server.js`, commit, and push again"];
         /// The app has no process to run, or would lose its `web` process.
         NoWeb = "no_web", Procfile,
-            "Neither the Procfile nor a buildpack defines a long-running process, or the push would remove `web` from a running app.",
+            "Neither the Procfile nor a buildpack defines a long-running process, or the push would remove `web` from a running app, or turn its server into a static site.",
             ["add a line to the Procfile: `web: COMMAND`"];
         /// A settings file of the app is invalid.
         SourceInvalid = "source_invalid", BuildFailed,
@@ -659,9 +660,14 @@ faults! {
         DeploymentStuck = "deployment_stuck", DeployFailed,
             "Its timeout has passed without ending it: no controller runs, or its rollback cannot finish.",
             ["`slipway deployments` shows its step, and `slipway ps --app controller` the controllers"];
-        /// A new release crashed repeatedly, and was rolled back.
+        /// A new release serves requests worse than the previous one did.
+        ReleaseWorse = "release_worse", DeployFailed,
+            "The routers have counted more errors, timeouts or missing pages on paths that the previous release served. A canary is then withdrawn, and overwhelming evidence rolls a release back. Lesser evidence raises this condition.",
+            ["`slipway deployments show` names the paths, and `slipway log` has the app's output",
+             "`slipway rollback` deploys the previous release; `--accept-worse` deploys a release that is worse on purpose"];
+        /// A new release crashed repeatedly or failed its requests, and was rolled back.
         ReleaseRolledBack = "release_rolled_back", DeployFailed,
-            "For some minutes after a deployment, the previous release is deployed again if the jobs of the new one keep crashing.",
+            "For some minutes after a deployment, the previous release is deployed again if the jobs of the new one keep crashing, stop answering, or fail many requests.",
             ["`slipway deployments show` has the cause and the job's output; fix it and deploy again",
              "`slipway deployments set watch=TIME` changes that time, and `watch=off` turns this off"];
         /// The last run of a scheduled task failed.

@@ -12,7 +12,7 @@ use types::{ApiError, Code, Fault};
 use crate::records::state::Controller;
 use crate::records::{inputs, projects};
 
-pub(super) fn request(
+pub(crate) fn request(
     controller: &Controller,
     (name, cluster): (&str, &Cluster),
     (how, is_promotion): (Reuse, bool),

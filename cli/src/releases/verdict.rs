@@ -1,0 +1,126 @@
+//! Shows the verdict on a release, and waits for it.
+
+use anyhow::Result;
+use api::controller as endpoints;
+use os::clock::WallTime;
+use rpc::Client;
+use types::app::{App, Deployment, DeploymentStatus, Release};
+use types::project::Revision;
+use types::verdict::{AUTOMATIC, Outcome};
+use types::{ApiError, AppName, Fault};
+
+use crate::apps::compose::revisions;
+use crate::support::context::Context;
+use crate::support::follow::Follower;
+use crate::support::term::{self, Format};
+
+fn now_ms() -> u64 {
+    os::clock::wall().unix_millis()
+}
+
+/// The verdict of a deployment with its evidence, if it has one.
+pub(crate) fn text(deployment: &Deployment) -> Option<String> {
+    Some(os::text::plain(&deployment.progress.verdict.as_ref()?.describe(now_ms())))
+}
+
+/// The line of `info` about the app's latest deployment.
+pub(crate) fn of_app(newest_first: &[Deployment]) -> Option<String> {
+    let deployment = api::verdicts::latest(newest_first)?;
+    Some(format!("v{} {}", deployment.progress.verdict.as_ref()?.version, text(deployment)?))
+}
+
+/// What has become of a release, for their list. Its latest deployment with a result decides.
+pub(crate) fn of_release(app: &App, release: &Release, newest_first: &[Deployment]) -> String {
+    let is_current = app.release.as_ref() == Some(&release.id);
+    let latest = newest_first.iter().find(|one| one.new_release == release.id);
+    let result = match latest.map(|one| (one.status, &one.progress.verdict)) {
+        Some((_, Some(verdict))) if is_current && verdict.outcome == Outcome::RolledBack => "broken".to_owned(),
+        Some((_, Some(verdict))) => verdict.label(now_ms()),
+        Some((DeploymentStatus::Failed | DeploymentStatus::RollingBack, _)) if !is_current => "failed".to_owned(),
+        Some((DeploymentStatus::Pending | DeploymentStatus::Running, _)) => "deploying".to_owned(),
+        _ => String::new(),
+    };
+    match (is_current, result.is_empty()) {
+        (true, true) => "current".to_owned(),
+        (true, false) => format!("current, {result}"),
+        (false, _) => result,
+    }
+}
+
+/// Wait for the verdict on the latest deployment of an app, or on those of a project's services.
+pub(crate) fn wait_for_latest(context: &Context, controller: &Client, app: &App) -> Result<()> {
+    let mut latest = Vec::new();
+    for (name, all) in api::verdicts::deployments(controller, app)? {
+        latest.extend(api::verdicts::latest(&all).map(|deployment| (name, deployment.clone())));
+    }
+    if let Some((_, revisions)) = revisions::of_app(controller, app)? {
+        keep_last_run(&mut latest, &revisions);
+        if latest.is_empty() {
+            term::note("not judged: the project's latest revision has deployed no service");
+            return if context.format == Format::Json { term::json(&[(); 0]) } else { Ok(()) };
+        }
+    }
+    if latest.is_empty() {
+        return Err(Fault::DeploymentNotFound.error(format!("{} has had no deployments", app.name)).into());
+    }
+    wait_for(context, controller, latest)
+}
+
+/// Keep the deployments of the latest revision that a user has made, and those since. Other services may have failed long ago.
+fn keep_last_run(latest: &mut Vec<(AppName, Deployment)>, newest_first: &[Revision]) {
+    let Some(at) = newest_first.iter().position(|revision| revision.created_by != AUTOMATIC) else { return };
+    let revision = &newest_first[at];
+    let changed = revision.changed(newest_first.get(at + 1));
+    latest.retain(|(_, deployment)| {
+        let mut services = changed.iter().filter_map(|name| revision.services.get(*name));
+        services.any(|service| service.release.as_ref() == Some(&deployment.new_release))
+            || deployment.created_at.as_deref().and_then(WallTime::parse) > WallTime::parse(&revision.created_at)
+    });
+}
+
+fn is_open(deployment: &Deployment) -> bool {
+    !deployment.status.is_final() || deployment.progress.verdict.as_ref().is_some_and(|one| one.is_open(now_ms()))
+}
+
+/// Wait until all verdicts are final, or one deployment has failed.
+pub(crate) fn wait_for(context: &Context, controller: &Client, mut all: Vec<(AppName, Deployment)>) -> Result<()> {
+    let follower = Follower::new("the watch continues; `slipway deployments` shows its verdict".to_owned());
+    let mut shown = vec![String::new(); all.len()];
+    while all.iter().any(|(_, one)| is_open(one)) && all.iter().all(|(_, one)| one.status != DeploymentStatus::Failed) {
+        for ((name, deployment), shown) in all.iter_mut().zip(&mut shown).filter(|((_, one), _)| is_open(one)) {
+            if let Some(verdict) = &deployment.progress.verdict
+                && *shown != verdict.label(now_ms())
+            {
+                *shown = verdict.label(now_ms());
+                let left_s = verdict.until_ms.unwrap_or(0).saturating_sub(now_ms()) / 1_000;
+                term::note(&format!("{name} v{}: {shown}; its watch ends in {left_s} s", verdict.version));
+            }
+            *deployment = follower.poll(|| controller.call(&endpoints::DEPLOYMENT, &[deployment.id.as_str()], &()))?;
+        }
+    }
+    if context.format == Format::Json {
+        term::json(&Vec::from_iter(all.iter().map(|(_, deployment)| deployment)))?;
+    } else {
+        for (name, deployment) in all.iter().filter(|(_, one)| failure(one).is_none()) {
+            let unwatched = "not judged: only a release that replaces an older, running one is watched";
+            term::out(&format!("{name}: {}", text(deployment).as_deref().unwrap_or(unwatched)));
+        }
+    }
+    match all.iter().find_map(|(name, deployment)| Some((name, failure(deployment)?))) {
+        Some((name, error)) => Err(ApiError { message: format!("{name}: {}", error.message), ..error }.into()),
+        None => Ok(()),
+    }
+}
+
+fn failure(deployment: &Deployment) -> Option<ApiError> {
+    if deployment.status == DeploymentStatus::Failed {
+        let why = deployment.error.as_deref().unwrap_or("the deployment has failed");
+        let error = Fault::stamped(why).unwrap_or(Fault::DeployFailed).error(why.to_owned());
+        let advice = &deployment.progress.advice;
+        return Some(if advice.is_empty() { error } else { error.hint(advice.join("\n")) });
+    }
+    let verdict = deployment.progress.verdict.as_ref().filter(|verdict| verdict.outcome == Outcome::Worse)?;
+    let text =
+        format!("v{} still runs, and does worse than the release before it: {}", verdict.version, verdict.summary);
+    Some(Fault::ReleaseWorse.error(text))
+}
