@@ -41,6 +41,7 @@ pub mod server;
 pub mod shared;
 pub mod shell;
 pub mod store;
+pub mod traffic;
 
 pub use app::App;
 pub use cluster::Cluster;

@@ -2,10 +2,13 @@
 
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream, UdpSocket};
+use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
+
+use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn};
 
 use crate::gateway::Gateway;
 use crate::shell::{self, Output, sh};
@@ -99,11 +102,30 @@ impl Net {
     /// # Errors
     /// As connecting does.
     pub fn connect(&self, address: SocketAddr, limit: Duration) -> io::Result<TcpStream> {
+        self.within(move || TcpStream::connect_timeout(&address, limit))
+    }
+
+    /// Connect to a port of the host from `127.0.1.CLIENT`, so that it sees different clients.
+    ///
+    /// # Errors
+    /// As connecting does.
+    pub fn connect_as(&self, client: u8, port: u16) -> io::Result<TcpStream> {
+        let (from, to) =
+            (SockaddrIn::new(127, 0, 1, client, 0), SockaddrIn::from(SocketAddrV4::new(self.address(), port)));
+        self.within(move || {
+            let socket = socket::socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
+            socket::bind(socket.as_raw_fd(), &from)?;
+            socket::connect(socket.as_raw_fd(), &to)?;
+            Ok(TcpStream::from(socket))
+        })
+    }
+
+    /// Make a socket in the namespace.
+    fn within<T: Send + 'static>(&self, make: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
         let path = format!("/run/netns/{}", self.name);
         os::thread::spawn("in-netns", move || {
-            let ns = File::open(path)?;
-            nix::sched::setns(&ns, nix::sched::CloneFlags::CLONE_NEWNET)?;
-            TcpStream::connect_timeout(&address, limit)
+            nix::sched::setns(&File::open(path)?, nix::sched::CloneFlags::CLONE_NEWNET)?;
+            make()
         })?
         .join()
         .unwrap_or_else(|_| Err(io::ErrorKind::Other.into()))
@@ -116,14 +138,7 @@ impl Net {
     /// # Errors
     /// As binding does.
     pub fn udp(&self) -> io::Result<UdpSocket> {
-        let path = format!("/run/netns/{}", self.name);
-        os::thread::spawn("in-netns", move || {
-            let ns = File::open(path)?;
-            nix::sched::setns(&ns, nix::sched::CloneFlags::CLONE_NEWNET)?;
-            UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))
-        })?
-        .join()
-        .unwrap_or_else(|_| Err(io::ErrorKind::Other.into()))
+        self.within(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)))
     }
 
     /// Shell commands that remove it, for whoever outlives us.

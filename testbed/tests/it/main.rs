@@ -73,6 +73,7 @@ mod test_beds;
 mod undelete;
 mod uploads;
 mod user_input;
+mod verdicts;
 mod volumes;
 
 use std::time::Duration;
