@@ -15,6 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::error::{ApiError, Code};
 
+mod declare;
 mod table;
 
 pub use table::Fault;
