@@ -15,12 +15,14 @@ use crate::{AppId, AppName, HostId, ServiceName};
 
 mod bucket_url;
 mod engine;
+mod findings;
 mod lsn;
 mod postgres;
 mod state;
 
 pub use bucket_url::BucketUrl;
 pub use engine::{Engine, EngineSetting, SettingValues};
+pub use findings::{Activity, Findings, IntegerKey, LongSession, Wraparound};
 pub use lsn::{Lsn, ParseLsnError};
 pub use postgres::{Login, LoginAccess, PostgresSpec};
 pub use state::{Cause, ClusterState, Member, MemberId, Phase, Position, Report, Status, View};

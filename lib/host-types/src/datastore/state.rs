@@ -8,7 +8,7 @@ use core::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Datastore, Lsn, Source};
+use super::{Datastore, Findings, Lsn, Source};
 use crate::JobId;
 
 /// A member's identity, stored on its volume. A member that loses its data gets a new identity.
@@ -215,6 +215,9 @@ pub struct Report {
     /// version reports none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied_revision: Option<u64>,
+    /// The results of its checks of the running database. A member that was started by an older version reports none.
+    #[serde(skip_serializing_if = "Findings::is_unknown")]
+    pub findings: Findings,
 }
 
 impl Report {

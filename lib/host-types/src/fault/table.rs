@@ -617,6 +617,34 @@ faults! {
         DatastoreBehind = "datastore_behind", Unavailable,
             "It repeats a large transaction or a change of the schema, or its host is too busy to keep up. No commit is at risk.",
             ["it ends by itself when the standby has caught up; `slipway pg info` or `slipway mysql info` shows the backlog"];
+        /// Nearly all connections of a datastore are in use.
+        DatastoreConnectionsLow = "datastore_connections_low", Unavailable,
+            "The pools of the app's jobs together are too large, or connections leak. One beyond the limit is refused.",
+            ["raise `max_connections` with `slipway pg set` or `slipway mysql set`, or make the app's connection pools smaller"];
+        /// A statement has waited long for a lock.
+        DatastoreBlocked = "datastore_blocked", Unavailable,
+            "Another session holds the lock, often in a transaction that its client has left open.",
+            ["end the session in the message; `slipway pg top` or `slipway mysql top` shows the statements"];
+        /// A transaction has been open for long.
+        DatastoreOldTransaction = "datastore_old_transaction", Unavailable,
+            "Its client has neither committed nor rolled back. It keeps its locks, and deleted rows cannot be cleaned up.",
+            ["end the session in the message; `slipway pg set idle_in_transaction_session_timeout=5min` ends idle ones by itself"];
+        /// A PostgreSQL database is running out of transaction IDs.
+        DatastoreWraparound = "datastore_wraparound", Unavailable,
+            "An old transaction holds VACUUM back, or VACUUM fails or cannot keep up. The database refuses writes before the IDs wrap around.",
+            ["end old transactions, and run `VACUUM (FREEZE)` in each database; `slipway pg logs` shows the errors of autovacuum"];
+        /// An integer key is running out of values.
+        DatastoreKeyLow = "datastore_key_low", Unavailable,
+            "A sequence or an AUTO_INCREMENT column approaches the greatest value of its type. Inserts fail beyond it.",
+            ["change the key, its sequence and the columns that refer to it to bigint"];
+        /// A member of a PostgreSQL database has read a damaged page.
+        DatastoreChecksumFailed = "datastore_checksum_failed", Unavailable,
+            "The disk or the memory of its host is failing. Queries and backups that read the page fail.",
+            ["run `slipway pg switchover`, or `slipway pg restore --at now` for a single member, and check that host's disk"];
+        /// A Redis has nearly filled its memory for keys.
+        DatastoreMemoryLow = "datastore_memory_low", Unavailable,
+            "Its eviction policy can remove few keys or none, so it refuses writes once the memory is full.",
+            ["delete keys, or raise `memory` with `slipway redis set`; for a cache, set `maxmemory_policy=allkeys-lru`"];
         /// Stored data has changed on a disk, and was not repaired from another copy.
         CopyDamaged = "copy_damaged", Unavailable,
             "The disk or the memory of that host is failing, or a program has changed the platform's files.",
