@@ -36,11 +36,13 @@ extern crate alloc;
 
 pub mod archive;
 pub mod backlog;
+pub mod checks;
 mod event;
 pub mod limits;
 pub mod lineage;
 pub mod packing;
 mod peer;
+pub mod statements;
 pub mod window;
 
 pub use event::{Commits, Config, Effect, Event, Follower, Health, Outcome, Spare};
