@@ -7,8 +7,9 @@ use std::sync::Arc;
 use api::controller::{Rows, Tool};
 use nix::sys::signal::Signal;
 use pg_appliance_core::archive::Backup;
+use pg_appliance_core::checks::Sample;
 use pg_appliance_core::{Commits, Health};
-use types::datastore::View;
+use types::datastore::{IntegerKey, View};
 
 use crate::archive::Archive;
 use crate::error::{Error, Result, Tried as _};
@@ -121,6 +122,34 @@ pub trait Appliance: Send + 'static {
 
     /// Return the rows for a tool that queries the running database.
     fn inspect(&mut self, tool: Tool) -> Result<Rows>;
+
+    /// On the primary: measure the sessions and the memory.
+    fn sample(&mut self) -> Result<Sample>;
+
+    /// On the primary: measure the integer keys. Only the fullest is needed.
+    fn integer_keys(&mut self) -> Result<Vec<IntegerKey>> {
+        Ok(Vec::new())
+    }
+
+    /// Whether a page has failed its checksum since all were last read without a failure. `None` if the engine keeps no count.
+    fn has_checksum_failure(&mut self) -> Result<Option<bool>> {
+        Ok(None)
+    }
+
+    /// On the primary, every few seconds: store the figures that [`Appliance::slow_statements`] needs.
+    fn record_statements(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Return the statements with the most time in the last `period_s` seconds.
+    fn slow_statements(&mut self, _period_s: u64) -> Result<Rows> {
+        Err(Error::Unsupported("provide that report"))
+    }
+
+    /// Return the rows of a summary about space that could be freed.
+    fn waste(&mut self, _view: &View) -> Result<Rows> {
+        Ok(Rows::default())
+    }
 }
 
 /// Whether the archive has all of the log.

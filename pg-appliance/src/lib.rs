@@ -20,6 +20,7 @@
 mod appliance;
 mod archive;
 mod error;
+mod figures;
 mod limits;
 mod member;
 pub mod member_api;

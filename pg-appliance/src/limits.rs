@@ -61,6 +61,12 @@ pub(crate) const SCRUB_AGAIN: Duration = Duration::from_hours(1);
 /// The rate at which a scrub reads.
 pub(crate) const SCRUB_BYTES_PER_S: u64 = 32 << 20;
 
+/// Interval between measurements of sessions, memory and checksum failures.
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Shortest interval between searches for integer keys that are running out.
+pub(crate) const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(20);
+
 /// Bytes of a part of a backup.
 pub(crate) const PART_BYTES: usize = 16 << 20;
 
@@ -81,3 +87,4 @@ pub(crate) const EVENTS_MAX: usize = 64;
 
 const _: () = assert!(FENCE_WAIT.as_millis() < pg_appliance_core::limits::LEASE_MARGIN.as_millis());
 const _: () = assert!((PART_BYTES as u64) < api::datastore::OBJECT_BYTES_MAX);
+const _: () = assert!(api::controller::Tool::PERIOD_S_MAX as u64 == pg_appliance_core::statements::PERIOD_S_MAX);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use os::signal::Shutdown;
 use pg_appliance_core::{Config, Effect, Event, Peer};
 use stdx::Machine as _;
-use types::datastore::{ClusterState, MemberId, Report, View};
+use types::datastore::{ClusterState, Findings, MemberId, Report, View};
 
 use crate::appliance::Appliance;
 use crate::error::{Error, Result, Tried as _};
@@ -19,6 +19,7 @@ use crate::site::{Options, Site};
 use crate::volume::Volume;
 
 mod archiver;
+mod checks;
 mod import;
 mod link;
 mod scrub;
@@ -45,6 +46,8 @@ struct Latest {
     check_error: Option<String>,
     /// See [`Report::undo_ms`].
     undo_ms: Option<u64>,
+    /// See [`Report::findings`].
+    findings: Findings,
 }
 
 impl Latest {
@@ -57,6 +60,7 @@ impl Latest {
             damaged: self.is_damaged,
             check_error: self.check_error.clone(),
             undo_ms: self.undo_ms,
+            findings: self.findings.clone(),
             ..self.report.clone()?
         })
     }
@@ -156,6 +160,7 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
         checked_revision: 0,
         check_error: None,
         undo_ms: None,
+        findings: Findings::default(),
     });
     let shared = Arc::new(SharedState {
         options: Arc::new(options),
@@ -172,6 +177,7 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
     shared.spawn("watch", link::watch)?;
     shared.spawn("archiver", archiver::run::<A>)?;
     shared.spawn("scrub", scrub::run::<A>)?;
+    shared.spawn("checks", checks::run::<A>)?;
     shared.spawn("status", status::serve::<A>)?;
     let (mut event, mut effects) = (Event::Tick, Vec::new());
     loop {

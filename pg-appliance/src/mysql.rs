@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use api::controller::{Rows, Tool};
 use pg_appliance_core::archive::Backup;
+use pg_appliance_core::checks::Sample;
 use pg_appliance_core::{Commits, Health};
-use types::datastore::{Position, View};
+use types::datastore::{IntegerKey, Position, View};
 
 use crate::appliance::{Appliance, Scrubbed};
 use crate::archive::Archive;
@@ -21,6 +22,7 @@ use crate::site::{self, Site};
 
 mod accounts;
 mod batch;
+mod checks;
 mod conf;
 mod copies;
 mod events;
@@ -310,5 +312,13 @@ impl Appliance for Mysql {
             Tool::Sessions => include_str!("mysql/sessions.sql"),
             _ => return Err(Error::Unsupported("provide that report")),
         })
+    }
+
+    fn sample(&mut self) -> Result<Sample> {
+        checks::sample(&mut self.server)
+    }
+
+    fn integer_keys(&mut self) -> Result<Vec<IntegerKey>> {
+        checks::fullest_key(&mut self.server).map(Vec::from_iter)
     }
 }

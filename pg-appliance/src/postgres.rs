@@ -6,9 +6,10 @@ use std::path::Path;
 use api::controller::{Rows, Tool};
 use nix::sys::signal::Signal;
 use pg_appliance_core::archive::Backup;
+use pg_appliance_core::checks::Sample;
 use pg_appliance_core::{Commits, Health};
 use stdx::Instant;
-use types::datastore::{Phase, Status, View};
+use types::datastore::{IntegerKey, Phase, Status, View};
 
 use crate::appliance::{Appliance, Scrubbed, Shipped};
 use crate::archive::Archive;
@@ -17,6 +18,7 @@ use crate::limits::COPY_START_WAIT;
 use crate::site::Site;
 
 mod capacity;
+mod checks;
 mod conf;
 mod copies;
 mod export;
@@ -28,7 +30,9 @@ mod rewind;
 mod roles;
 mod server;
 mod sql;
+mod statements;
 mod traces;
+mod waste;
 
 pub use self::log::fetch_log;
 use capacity::Capacity;
@@ -314,10 +318,7 @@ impl Appliance for Postgres {
     }
 
     fn scrub(&mut self, pace: &mut dyn Write) -> Result<Scrubbed> {
-        Scrubbed::of_program(
-            copies::read_all(&self.site, &self.server, pace),
-            &["checksum error", "checksum verification failed"],
-        )
+        Scrubbed::of_program(copies::read_all(&self.site, &self.server, pace), &checks::CHECKSUM_ERRORS)
     }
 
     fn ship(&mut self, archive: &Archive, epoch: u64, mark_ms: u64) -> Result<Shipped> {
@@ -355,5 +356,29 @@ impl Appliance for Postgres {
             _ => return Err(Error::Unsupported("provide that report")),
         };
         self.server.connect()?.query(sql)
+    }
+
+    fn sample(&mut self) -> Result<Sample> {
+        checks::sample(&mut self.server)
+    }
+
+    fn integer_keys(&mut self) -> Result<Vec<IntegerKey>> {
+        checks::fullest_key(&mut self.server).map(Vec::from_iter)
+    }
+
+    fn has_checksum_failure(&mut self) -> Result<Option<bool>> {
+        checks::has_checksum_failure(&self.site, &mut self.server).map(Some)
+    }
+
+    fn record_statements(&mut self) -> Result<()> {
+        statements::record(&self.site, &mut self.server)
+    }
+
+    fn slow_statements(&mut self, period_s: u64) -> Result<Rows> {
+        statements::slow(&self.site, &mut self.server, period_s)
+    }
+
+    fn waste(&mut self, view: &View) -> Result<Rows> {
+        waste::rows(&self.site, &mut self.server, view)
     }
 }

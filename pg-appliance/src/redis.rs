@@ -11,6 +11,7 @@ use std::sync::Arc;
 use api::controller::{Rows, Tool};
 use nix::sys::signal::Signal;
 use pg_appliance_core::archive::Backup;
+use pg_appliance_core::checks::Sample;
 use pg_appliance_core::window::Window;
 use pg_appliance_core::{Commits, Health};
 use types::datastore::{Kind, Lsn, Position, View};
@@ -24,6 +25,7 @@ use crate::program::{Program, signal_all_in};
 use crate::site::{self, Site};
 use api::datastore::REDIS_REPLICATION_PORT as REPLICATION_PORT;
 
+mod checks;
 mod client;
 mod followers;
 mod gate;
@@ -474,5 +476,9 @@ impl Appliance for Redis {
             rows.push(("notice", text));
         }
         Ok(Rows::named(rows))
+    }
+
+    fn sample(&mut self) -> Result<Sample> {
+        Ok(checks::sample(&self.client.call("INFO")?))
     }
 }

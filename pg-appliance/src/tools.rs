@@ -67,12 +67,18 @@ pub fn run_tool<A: Appliance>(options: Options, tool: Tool) -> Result<Rows> {
     let archive = archive::own(&site, &view)?;
     let mut appliance = A::new(site.clone());
     match tool {
-        Tool::Metrics | Tool::Sessions | Tool::Slow | Tool::Analyze => appliance.inspect(tool),
+        Tool::Metrics | Tool::Sessions | Tool::Analyze => appliance.inspect(tool),
+        Tool::Slow => match std::env::var(Tool::PERIOD_VARIABLE).ok().and_then(|text| text.parse().ok()) {
+            Some(period_s) => appliance.slow_statements(period_s),
+            None => appliance.inspect(tool),
+        },
         Tool::ClearTraces if view.wanted.temporary => appliance.inspect(tool),
         Tool::ClearTraces => Err(Error::Unsupported("have its traces cleared, except in a preview")),
         Tool::Summary => {
             let mut summary = appliance.inspect(tool)?;
             summary.rows.extend(Rows::named(state_of(&site, &view, &archive)).rows);
+            let unknown = |error| Rows::named([("notice", format!("bloat and unused indexes are unknown: {error}"))]);
+            summary.rows.extend(appliance.waste(&view).unwrap_or_else(unknown).rows);
             Ok(summary)
         }
         Tool::Backups if view.wanted.kind.engine().has_log => listed_with_gaps(&archive, &view),

@@ -522,7 +522,8 @@ endpoints! {
     /// Run a tool in a member of a datastore. All tools except `summary`, `metrics` and `backups` require the role
     /// `app-admin`. With the query `before_dump` or `before_load` no tool runs: it announces a dump for the audit log, or the load of one,
     /// which a protected app refuses. With `before_restore`, a time, the tool runs only if a restore to that time would be admitted.
-    DATASTORE_TOOL: post "/providers/:provider/resources/:resource/datastore/tool" ["before_dump" "before_load" "before_restore"], Needs::Some(Role::AppRead), Tool => Rows,
+    /// The query `since`, a duration of up to a day, limits the tool `slow` to that period, and adds the column `since`.
+    DATASTORE_TOOL: post "/providers/:provider/resources/:resource/datastore/tool" ["before_dump" "before_load" "before_restore" "since"], Needs::Some(Role::AppRead), Tool => Rows,
         risks(Risk::Dump, "ran a tool on the database of {app}");
     /// List the additional logins of a PostgreSQL datastore, with their URLs.
     DATASTORE_LOGINS: get "/providers/:provider/resources/:resource/datastore/logins", Needs::Some(Role::AppAdmin), () => Vec<DatastoreLogin>,

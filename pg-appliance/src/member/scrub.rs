@@ -1,5 +1,5 @@
-//! On a standby: reads all data daily and before a planned switchover, so that a damaged copy is replaced before it takes over.
-//! The primary's data is read by its backups.
+//! On a standby: reads all data daily, before a planned switchover and after a checksum failure, so that a damaged copy is
+//! replaced before it takes over. The primary's data is read by its backups.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -69,9 +69,17 @@ pub(super) fn run<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Resul
     let mut due = os::clock::now().after(SCRUB_FIRST);
     let mut failures = FailureLog::default();
     let mut failed_in_a_row = 0;
+    let mut may_suspect_at = Instant::START;
     loop {
+        let is_suspect = |latest: &Latest| {
+            is_steady_standby(latest)
+                && latest.findings.checksum_failed == Some(true)
+                && os::clock::now() >= may_suspect_at
+        };
         let is_urgent = |latest: &Latest| is_steady_standby(latest) && is_awaited(shared, latest);
-        let latest = shared.take(site, due.since(os::clock::now()).max(CHECK_INTERVAL), is_urgent);
+        let latest = shared.take(site, due.since(os::clock::now()).max(CHECK_INTERVAL), |latest| {
+            is_urgent(latest) || is_suspect(latest)
+        });
         if !is_steady_standby(&latest) {
             continue;
         }
@@ -88,6 +96,9 @@ pub(super) fn run<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Resul
         let scrubbed = A::new(site.clone()).scrub(&mut sink);
         if sink.is_interrupted {
             continue;
+        }
+        if is_suspect(&latest) {
+            may_suspect_at = os::clock::now().after(SCRUB_AGAIN);
         }
         let error = scrubbed.as_ref().err().map(|error| os::text::chain(error));
         failed_in_a_row = if error.is_some() { failed_in_a_row + 1 } else { 0 };

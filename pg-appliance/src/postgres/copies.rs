@@ -12,7 +12,7 @@ use types::datastore::PostgresSpec;
 
 use super::server::{Server, command, command_of, newest, programs, version};
 use super::sql::Session;
-use super::{APP, EMPTY_COMMIT, conf, health};
+use super::{APP, EMPTY_COMMIT, checks, conf, health};
 use crate::archive::Archive;
 use crate::error::{Error, Result, Tried as _, refused};
 use crate::limits::{BACKUP_CHECK_INTERVAL, PART_BYTES};
@@ -56,7 +56,11 @@ pub(super) fn copy(site: &Site, from: &str, dir: &Path) -> Result<()> {
 /// Write the files of the running server as a tar. The server verifies the checksum of each page.
 pub(super) fn read_all(site: &Site, server: &Server, out: &mut dyn Write) -> Result<()> {
     let flags = "--pgdata=- --format=tar --wal-method=none --checkpoint=fast --no-manifest --host";
-    Program::read(site, command(site, &server.dir, "pg_basebackup").args(flags.split(' ')).arg(&server.run_dir), out)
+    let began_ms = os::clock::wall().unix_millis();
+    let mut backup = command(site, &server.dir, "pg_basebackup");
+    let outcome = Program::read(site, backup.args(flags.split(' ')).arg(&server.run_dir), out);
+    checks::note_full_read(site, began_ms, &outcome);
+    outcome
 }
 
 pub(super) fn back_up(site: &Site, server: &mut Server, out: &mut dyn Write) -> Result<u64> {

@@ -1,6 +1,7 @@
 //! Health checks of a running server.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use pg_appliance_core::backlog::Backlog;
@@ -39,6 +40,16 @@ pub(super) fn forks(server: &Server, timeline: u32) -> Result<BTreeMap<u32, Lsn>
     let fork =
         |mut words: std::str::SplitWhitespace<'_>| Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?));
     Ok(text.lines().map(str::split_whitespace).filter_map(fork).into_map())
+}
+
+/// The time at which a primary's timeline began, in Unix seconds; 0 for the first.
+pub(super) fn promoted_s(server: &mut Server) -> Result<u64> {
+    let (timeline, _) = position(server)?;
+    if timeline == 1 {
+        return Ok(0);
+    }
+    let history = server.dir.join(format!("pg_wal/{timeline:08X}.history")).metadata().tried("read the history")?;
+    Ok(history.mtime().try_into().unwrap_or(0))
 }
 
 impl Watch {

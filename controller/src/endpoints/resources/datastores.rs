@@ -367,6 +367,7 @@ pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<R
         _ => Role::AppAdmin,
     };
     let view = find(controller, call, role)?;
+    let period_s = call.query("since").map(|text| period_s(tool, text)).transpose()?;
     if tool == Tool::Key {
         permissions::need_cluster_admin(call.by(), "the key of the backups")?;
     }
@@ -378,6 +379,26 @@ pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<R
         };
         audit::note_as(controller, call, Some(&view.wanted.app), format!("tool {}", json(&tool)), Some(action));
     }
-    run(controller, &view, runner(&view, tool)?, tool, Map::new())?
-        .map_err(|why| Fault::DatastoreFailed.error(format!("{}: {why}", view.wanted.name)))
+    let mut env = Map::new();
+    if let Some(period_s) = period_s {
+        env.insert(Tool::PERIOD_VARIABLE.to_owned(), period_s.to_string());
+    }
+    let rows = run(controller, &view, runner(&view, tool)?, tool, env)?
+        .map_err(|why| Fault::DatastoreFailed.error(format!("{}: {why}", view.wanted.name)))?;
+    if period_s.is_some() && !rows.columns.iter().any(|name| name == "since") {
+        let error = datastores::not_now(&view, "has a primary that an older version of Slipway started");
+        return Err(error.hint("upgrade every host, then run `slipway pg restart`"));
+    }
+    Ok(rows)
+}
+
+fn period_s(tool: Tool, text: &str) -> Result<u32, ApiError> {
+    if tool != Tool::Slow {
+        return Err(ApiError::invalid("since", "is only for the tool slow"));
+    }
+    match types::units::seconds(text) {
+        Ok(seconds @ 1..=Tool::PERIOD_S_MAX) => Ok(seconds),
+        Ok(_) => Err(ApiError::invalid("since", "must be from 1s to 24h")),
+        Err(error) => Err(ApiError::invalid("since", &error.to_string())),
+    }
 }

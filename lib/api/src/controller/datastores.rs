@@ -122,6 +122,14 @@ pub struct DatastoreStatus {
     pub starting: Vec<u8>,
 }
 
+impl DatastoreStatus {
+    /// Whether a slot without a member is getting one, as opposed to having lost it. A new datastore has no roles yet.
+    #[must_use]
+    pub fn is_starting(&self, slot: u8) -> bool {
+        self.view.state.is_none() || self.starting.contains(&slot)
+    }
+}
+
 /// An operation on a datastore. The response does not wait for it to finish.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -185,6 +193,14 @@ pub enum Tool {
     Checkpoint,
     /// In a preview, remove the original values that outlast a scrub command. Lists the databases that it has emptied.
     ClearTraces,
+}
+
+impl Tool {
+    /// The variable that limits [`Tool::Slow`] to a recent period, in seconds. A member of an older version ignores it.
+    pub const PERIOD_VARIABLE: &'static str = "TOOL_PERIOD_SECONDS";
+
+    /// The longest such period, in seconds.
+    pub const PERIOD_S_MAX: u32 = 24 * 3_600;
 }
 
 /// The stored record of a restore in place. The operation has the id of its datastore.
