@@ -87,3 +87,12 @@ pub(crate) const MEMORY_PERCENT_MAX: u64 = 80;
 
 /// The backlog of a datastore's standby, in seconds, above which a failover takes more than twice as long as usual.
 pub(crate) const BACKLOG_S_MAX: u32 = 10;
+
+/// The used share of a key's values or of a Redis's memory from which it is critical.
+pub(crate) const FULL_PERCENT_CRITICAL: u8 = 95;
+
+/// The same for transaction IDs. PostgreSQL's own emergency vacuum begins there.
+pub(crate) const WRAPAROUND_PERCENT_CRITICAL: u8 = 75;
+
+/// The time, in seconds, for which a lock or a transaction during a deployment is taken for a migration.
+pub(crate) const RELEASE_COMMAND_S_MAX: u32 = 3_600;

@@ -12,11 +12,17 @@ use super::observation::{Objects, Observation};
 use super::report::{Found, Report, unowned};
 use crate::limits::{BACKLOG_S_MAX, LONG_HOLD_MS};
 
+mod findings;
+mod remedies;
+
 pub(super) fn check(seen: &Observation, report: &mut Report) {
     backups(seen, report);
     let Some(objects) = &seen.objects else { return report.skip("datastore/") };
     for found in objects.datastores.iter().filter_map(|view| of_datastore(seen, objects, view)) {
         report.add(found);
+    }
+    for view in &objects.datastores {
+        findings::check(objects, view, report);
     }
     // Only a running primary knows the state of the backups.
     for view in objects.datastores.iter().filter(|view| view.primary().is_none()) {

@@ -19,6 +19,7 @@ use crate::limits::{DAY, HOUR, MINUTE, SECOND};
 
 mod causes;
 mod coverage;
+mod findings;
 mod repositories;
 
 const NOW_MS: u64 = 1_800_000_000_000;

@@ -1,0 +1,147 @@
+//! The next steps for the findings of a database. The first command of each can be run as it is.
+//!
+//! Tenants choose the names of tables, and an operator may paste a command into a shell. A name therefore gets into a
+//! command only if it has no character that a shell or SQL would interpret.
+
+use types::datastore::{Datastore, IntegerKey, Kind, LongSession, PostgresSpec};
+use types::units::format_limit;
+
+/// The greatest value of the setting `max_connections`.
+const CONNECTIONS_MAX: u32 = 1_500;
+
+pub(super) struct Remedies<'a> {
+    wanted: &'a Datastore,
+    /// One of the apps that use it.
+    app: &'a str,
+}
+
+impl<'a> Remedies<'a> {
+    pub(super) fn new(wanted: &'a Datastore, app: &'a str) -> Remedies<'a> {
+        Remedies { wanted, app }
+    }
+
+    fn command(&self, verb: &str) -> String {
+        let engine = self.wanted.kind.engine().command;
+        format!("slipway {engine} {verb} --app {} --resource {:.8}", self.app, self.wanted.app.as_str())
+    }
+
+    /// The command that runs each of these scripts in a transaction of its own.
+    fn sql(&self, scripts: &[&str]) -> String {
+        let (verb, flag) = if self.wanted.kind == Kind::Mysql { ("console", "-e") } else { ("psql", "-c") };
+        let arguments = String::from_iter(scripts.iter().map(|script| format!(" {flag} '{script}'")));
+        format!("{} --{arguments}", self.command(verb))
+    }
+
+    pub(super) fn more_connections(&self, limit: u32, memory_bytes: u64) -> String {
+        let (reserved, bytes_each, alternative) = match self.wanted.kind {
+            Kind::Postgres => (PostgresSpec::RESERVED_CONNECTIONS, 4 << 20, "connect through the pool's URL"),
+            Kind::Mysql | Kind::Redis => (0, 6 << 20, "make the app's connection pools smaller"),
+        };
+        let current = limit.saturating_add(reserved);
+        if current >= CONNECTIONS_MAX {
+            return format!("the limit cannot be raised, so {alternative}");
+        }
+        let count = (limit * 2 + reserved).min(CONNECTIONS_MAX);
+        let mut settings = format!("set max_connections={count}");
+        let needed_bytes = u64::from(count) * bytes_each;
+        if needed_bytes > memory_bytes {
+            settings += &format!(" memory={}", format_limit(needed_bytes.next_multiple_of(256 << 20)));
+        }
+        let restarts = self.wanted.kind == Kind::Postgres || needed_bytes > memory_bytes;
+        let cost = if restarts { ", with a restart" } else { "" };
+        format!("`{}` raises the limit{cost}; or {alternative}", self.command(&settings))
+    }
+
+    pub(super) fn more_memory(&self, memory_bytes: u64) -> String {
+        format!(
+            "`{}` doubles the memory, with a restart; for a cache, `{}` evicts old keys instead",
+            self.command(&format!("set memory={}", format_limit(memory_bytes.saturating_mul(2)))),
+            self.command("set maxmemory_policy=allkeys-lru")
+        )
+    }
+
+    fn termination(&self, id: u64) -> String {
+        match self.wanted.kind {
+            Kind::Mysql => format!("kill {id}"),
+            Kind::Postgres | Kind::Redis => format!("select pg_terminate_backend({id}, 5000)"),
+        }
+    }
+
+    pub(super) fn end_session(&self, session: LongSession) -> String {
+        let Some(id) = session.id else {
+            let top = format!("`{}` shows the statements that wait", self.command("top"));
+            if self.wanted.kind != Kind::Mysql || session.is_maintenance {
+                return top;
+            }
+            let restart = self.command("restart");
+            return format!(
+                "a client may have run LOCK TABLES; `{restart}` ends all sessions and their locks, and {top}"
+            );
+        };
+        let end = format!("`{}` ends session {id}, and rolls its transaction back", self.sql(&[&self.termination(id)]));
+        if session.is_maintenance && !session.is_overdue {
+            format!("wait for that work to finish; or {end}")
+        } else {
+            end
+        }
+    }
+
+    pub(super) fn vacuum(&self, holder: Option<u64>) -> String {
+        const VACUUM: &str = "vacuum (freeze)";
+        match holder {
+            Some(id) => format!("`{}` ends that session and frees them", self.sql(&[&self.termination(id), VACUUM])),
+            None => format!("`{}` frees them while the app runs", self.sql(&[VACUUM])),
+        }
+    }
+
+    pub(super) fn widen(&self, key: &IntegerKey) -> String {
+        let mut names = key.columns.iter().flatten().chain(key.sequence.iter().flatten());
+        if !names.all(|name| name.chars().all(IntegerKey::is_plain)) {
+            return "change the key, its sequence and the columns that refer to it to bigint".to_owned();
+        }
+        let mut statements = Vec::new();
+        match (&key.sequence, key.columns.as_slice()) {
+            (Some([schema, sequence]), columns) => {
+                for [schema, table, column] in columns {
+                    statements.push(format!(r#"alter table "{schema}"."{table}" alter "{column}" type bigint"#));
+                }
+                statements.push(format!(r#"alter sequence "{schema}"."{sequence}" as bigint no maxvalue"#));
+            }
+            (None, [[schema, table, column]]) => {
+                let sign = if key.is_unsigned { " unsigned" } else { "" };
+                statements.push("set sql_mode = ansi_quotes".to_owned());
+                statements.push(format!(
+                    r#"alter table "{schema}"."{table}" modify "{column}" bigint{sign} not null auto_increment"#
+                ));
+            }
+            // MariaDB changes no column of a foreign key, and would leave the keys dropped if a later statement failed.
+            (None, columns) => {
+                let names = Vec::from_iter(columns.iter().map(|column| column.join("."))).join(", ");
+                return format!(
+                    "in a migration, drop the foreign keys between {names}, change those columns to bigint, and add the foreign keys again"
+                );
+            }
+        }
+        format!("`{}` widens it; each table is locked while it is rewritten", self.sql(&[&statements.join("; ")]))
+    }
+
+    pub(super) fn replace_primary(&self) -> String {
+        if self.wanted.members > 1 {
+            return format!(
+                "`{}` makes a checked standby the primary; then check that host's disk",
+                self.command("switchover")
+            );
+        }
+        format!(
+            "`{}` rebuilds the data from the last backup and the log, with downtime; then check that host's disk",
+            self.command("restore --at now")
+        )
+    }
+
+    pub(super) fn replace_standby(&self) -> String {
+        format!(
+            "the standby checks all its data, and is copied again if it is damaged; `{}` shows its progress",
+            self.command("info")
+        )
+    }
+}
