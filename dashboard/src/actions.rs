@@ -77,7 +77,7 @@ pub(crate) const TABLE: &[Action] = &[
     action("/apps/:app/databases/:resource/remove", AppAdmin, |request, form, _| data::remove(request, form)),
     action("/apps/:app/databases/:resource/restore", AppAdmin, data::restore),
     action("/apps/:app/databases/:resource/backup", AppDeploy, |request, _, progress| data::back_up(request, progress)),
-    action("/apps/:app/databases/:resource/report/:report", AppAdmin, |request, _, _| data::report(request)),
+    action("/apps/:app/databases/:resource/report/:report", AppAdmin, |request, form, _| data::report(request, form)),
     action("/apps/:app/volumes/:volume/snapshot", AppDeploy, |request, _, progress| data::snapshot(request, progress)),
     action("/apps/:app/volumes/:volume/delete", AppAdmin, |request, form, _| data::delete_volume(request, form)),
     action("/apps/:app/tasks/:task/run", AppDeploy, |request, _, _| app::run_task(request)),

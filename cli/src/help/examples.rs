@@ -229,6 +229,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway pg backups verify", "test a restore of the latest backup"),
     ("slipway pg fork --at 2026-03-01T14:30:00Z", "a copy from before the mistake, as FORK_URL"),
     ("slipway pg top --slow", "the statements with the most total time"),
+    ("slipway pg top --slow --since 1h", "the same for the last hour"),
     ("slipway pg switchover", "before maintenance on the primary's host"),
     ("slipway pg promote m2", "choose the primary"),
     ("slipway pg restore --at 2026-03-01T14:30:00Z", "undo every later commit"),

@@ -71,9 +71,14 @@ fn run_tool(request: &Request<'_>, database: &Database, tool: Tool) -> Result<Ro
 }
 
 /// The sessions or the slow queries. They have the text of queries, so each look is in the audit log.
-pub(super) fn report(request: &Request<'_>) -> Result<Outcome, ApiError> {
+pub(super) fn report(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
     let tool = if request.param(2) == "slow" { Tool::Slow } else { Tool::Sessions };
-    Ok(Outcome::Show("rows", json!({ "table": run_tool(request, &Database::find(request)?, tool)? })))
+    let database = Database::find(request)?;
+    let since = form.text("since");
+    let query: &[_] = if since.is_empty() { &[] } else { &[("since", since)] };
+    let api = request.api.clone().timeout(None);
+    let table = api.call_query(&endpoints::DATASTORE_TOOL, &database.params(), query, &tool)?;
+    Ok(Outcome::Show("rows", json!({ "table": table })))
 }
 
 pub(super) fn back_up(request: &Request<'_>, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {

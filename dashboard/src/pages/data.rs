@@ -92,7 +92,8 @@ pub(super) fn one(request: &Request<'_>) -> Result<Value, ApiError> {
     if database.provider.built_in().is_none() {
         return Ok(json!({ "database": database.describe(None) }));
     }
-    let view = database.status(request)?.view;
+    let status = database.status(request)?;
+    let view = &status.view;
     // Each report runs a program in a member, so the page comes first and its stream adds them.
     let report = |name, tool: Tool| {
         let api = request.api.clone().timeout(Some(TOOL_TIMEOUT));
@@ -101,10 +102,10 @@ pub(super) fn one(request: &Request<'_>) -> Result<Value, ApiError> {
     };
     let metrics = report("metrics", Tool::Metrics);
     Ok(json!({
-        "database": database.describe(Some(&view)),
+        "database": database.describe(Some(view)),
         "is_serving": view.serving().is_some(),
         "refusal": view.state.as_ref().and_then(|state| state.refusal.as_ref()),
-        "members": members(&view, metrics.as_ref().unwrap_or(&Value::Null)),
+        "members": members(&status, metrics.as_ref().unwrap_or(&Value::Null)),
         "facts": report("summary", Tool::Summary),
         "backups": report("backups", Tool::Backups),
         "metrics": metrics,
@@ -112,14 +113,15 @@ pub(super) fn one(request: &Request<'_>) -> Result<Value, ApiError> {
     }))
 }
 
-fn members(view: &View, metrics: &Value) -> Vec<Value> {
+fn members(status: &DatastoreStatus, metrics: &Value) -> Vec<Value> {
+    let view = &status.view;
     let member = |(slot, place): (&u8, &types::datastore::MemberSlot)| {
         let report = view.members.get(slot).map(|member| &member.report);
         let role = report.zip(view.state.as_ref()).map(|(report, state)| state.role_of(report.id));
         let name = report.map(|report| format!("behind_bytes{{who=\"{}\"}}", report.id));
         let row = metrics["rows"].as_array().into_iter().flatten().find(|row| row[0].as_str() == name.as_deref());
         let lag_bytes = row.and_then(|row| row[1].as_str()?.parse::<u64>().ok());
-        json!({ "name": format!("m{slot}"), "host": place.host, "role": role, "report": report, "lag_bytes": lag_bytes })
+        json!({ "name": format!("m{slot}"), "host": place.host, "role": role, "report": report, "lag_bytes": lag_bytes, "is_starting": status.is_starting(*slot) })
     };
     view.wanted.seats.iter().map(member).collect()
 }

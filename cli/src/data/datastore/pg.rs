@@ -36,9 +36,9 @@ enum PgVerb {
     Psql(Passed),
     /// Write a dump to standard output, in the custom format of `pg_dump`
     Dump(Passed),
-    /// Load such a dump from standard input, in one transaction. It replaces tables of the same names. Or return to a point in time
+    /// Load a dump from standard input, in one transaction: custom format, which replaces tables of the same names, or plain SQL. Or return to a point in time
     Restore {
-        /// Return to this time, such as 2026-03-01T14:30:00Z, with an offset or a time zone; `fork --at` restores a copy instead
+        /// Return to this time, such as 2026-03-01T14:30:00Z, with an offset or a time zone; `now` rebuilds damaged data, and `fork --at` restores a copy instead
         #[arg(long, value_name = "TIME", conflicts_with = "args")]
         at: Option<String>,
         #[command(flatten)]
@@ -53,6 +53,9 @@ enum PgVerb {
         /// Show the statements with the most total time instead
         #[arg(long)]
         slow: bool,
+        /// Count only this recent period, up to 24h, such as 10m or 1h
+        #[arg(long, value_name = "DURATION", requires = "slow")]
+        since: Option<String>,
     },
     /// Restore the database to a point in time; `fork --at` restores a copy instead
     #[command(hide = true)]
@@ -110,7 +113,6 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
         return Ok(code);
     }
     let chosen = Chosen::find(context, Kind::Postgres, args.which)?;
-    let ask = |is_sure: bool, what: &str| if is_sure { Ok(()) } else { confirm(what, chosen.app.name.as_str()) };
     let no_terminal = |hint| Fault::Validation.error("a dump is not for a terminal").hint(hint);
     match args.verb.unwrap_or(PgVerb::Any(Verb::Info)) {
         PgVerb::Psql(passed) => return chosen.client(r#"psql -d "$URL""#, passed),
@@ -125,21 +127,38 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
         PgVerb::Restore { at: None, consent, passed } => return restore(&chosen, consent, passed),
         PgVerb::Any(Verb::Set { settings }) => set(&chosen, settings),
         PgVerb::Any(verb) => chosen.any(verb),
-        PgVerb::Top { slow } => chosen.print(if slow { Tool::Slow } else { Tool::Sessions }),
+        PgVerb::Top { since: Some(period), .. } => chosen.print_slow(&period),
+        PgVerb::Top { slow, since: None } => chosen.print(if slow { Tool::Slow } else { Tool::Sessions }),
         PgVerb::Restore { at: Some(time), consent: Consent { yes }, .. } | PgVerb::Pitr { time, yes } => {
-            let time = moment(&time)?;
-            chosen.check_may_restore()?;
-            let latest_ms = chosen.reaches(time)?;
-            ask(yes, &format!("undoing all commits to {} since {time}", chosen.name()))?;
-            chosen.admit_restore(time)?;
-            prepare_undo(&chosen, latest_ms)?;
-            chosen.go_back(time, Some(os::clock::wall()))
+            restore_to(&chosen, &time, Consent { yes })
         }
         PgVerb::Upgrade(args) => upgrade(&chosen, &args),
         PgVerb::Login { verb } => login::run(&chosen, verb),
         PgVerb::Proxy { port } => proxy::run(&chosen, port),
     }
     .map(|()| ExitCode::SUCCESS)
+}
+
+/// Return to a point in time. `now` is the time of the confirmation, so that no commit is undone while the user reads it.
+fn restore_to(chosen: &Chosen<'_>, typed: &str, consent: Consent) -> Result<()> {
+    let is_now = typed == "now";
+    let mut time = if is_now { os::clock::wall() } else { moment(typed)? };
+    chosen.check_may_restore()?;
+    let latest_ms = chosen.reaches(time)?;
+    if !consent.yes {
+        let action = if is_now {
+            format!("stopping {} and rebuilding it from its backups", chosen.name())
+        } else {
+            format!("undoing all commits to {} since {time}", chosen.name())
+        };
+        confirm(&action, chosen.app.name.as_str())?;
+    }
+    if is_now {
+        time = os::clock::wall();
+    }
+    chosen.admit_restore(time)?;
+    prepare_undo(chosen, latest_ms)?;
+    chosen.go_back(time, Some(os::clock::wall()))
 }
 
 /// Make the present data restorable. That needs a backup of the current epoch; the latest ended at `latest_ms`.

@@ -19,6 +19,13 @@ const START_MAX: Duration = Duration::from_mins(20);
 
 const STARTING: &str = "waits for its host to fetch and start its programs";
 
+/// Whether a datastore is being created, so that a member which does not run has yet to start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Age {
+    New,
+    Existing,
+}
+
 pub(super) fn word(value: impl std::fmt::Debug) -> String {
     format!("{value:?}").to_lowercase()
 }
@@ -28,7 +35,8 @@ fn unchecked(report: &Report) -> Option<String> {
 }
 
 /// Slot, host, role, status and problems of each member.
-pub(super) fn members(DatastoreStatus { view, starting, .. }: &DatastoreStatus) -> Vec<Vec<String>> {
+pub(super) fn members(status: &DatastoreStatus, age: Age) -> Vec<Vec<String>> {
+    let DatastoreStatus { view, starting, .. } = status;
     let state = view.state.clone().unwrap_or_default();
     let row = |(number, seat): (&u8, &types::datastore::MemberSlot)| {
         let report = view.members.get(number).map(|member| &member.report);
@@ -51,11 +59,12 @@ pub(super) fn members(DatastoreStatus { view, starting, .. }: &DatastoreStatus) 
             backlog.as_deref(),
         ];
         let notes = os::text::printable(&Vec::from_iter(notes.into_iter().flatten()).join("; "), 800);
+        let absent = if age == Age::New || status.is_starting(*number) { "starting" } else { "offline" };
         vec![
             format!("m{number}"),
             seat.host.to_string(),
             role.to_owned(),
-            report.map_or("offline".to_owned(), |report| word(report.status)),
+            report.map_or(absent.to_owned(), |report| word(report.status)),
             notes,
         ]
     };
@@ -73,12 +82,22 @@ pub(crate) fn follow(
     path: &[&str],
     is_over: impl Fn(&DatastoreStatus) -> Result<bool>,
 ) -> Result<DatastoreStatus> {
+    follow_at(Age::Existing, follower, controller, path, is_over)
+}
+
+fn follow_at(
+    age: Age,
+    follower: &Follower,
+    controller: &Client,
+    path: &[&str],
+    is_over: impl Fn(&DatastoreStatus) -> Result<bool>,
+) -> Result<DatastoreStatus> {
     let start = os::clock::now();
     let mut last = (String::new(), start);
     loop {
         let (status, now) = (follower.poll(|| controller.call(&endpoints::DATASTORE, path, &()))?, os::clock::now());
         let (view, took) = (&status.view, now.since(start));
-        let line = Vec::from_iter(members(&status).iter().map(|row| {
+        let line = Vec::from_iter(members(&status, age).iter().map(|row| {
             format!("{} {}", row[0], row[if row[3] == "following" || row[3] == "serving" { 2 } else { 3 }])
         }))
         .join(", ");
@@ -117,5 +136,28 @@ pub(crate) fn await_first(controller: &Client, path: &[&str]) -> Result<()> {
         Some(broken) => Err(failed(view, broken.report.trouble.as_deref().unwrap_or_default())),
         None => Ok(view.serving().is_some()),
     };
-    follow(&Follower::new("the datastore is still being created".to_owned()), controller, path, serves).map(drop)
+    let follower = Follower::new("the datastore is still being created".to_owned());
+    follow_at(Age::New, &follower, controller, path, serves).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use types::datastore::{ClusterState, Datastore, Kind};
+
+    use super::*;
+
+    #[test]
+    fn member_that_has_yet_to_start_is_not_offline() {
+        let mut wanted = Datastore::new("a".parse().unwrap(), "db".parse().unwrap(), Kind::Postgres);
+        let slot = serde_json::json!({ "host": "one", "volume": "data", "leaving": false });
+        wanted.seats.insert(1, serde_json::from_value(slot).unwrap());
+        let view = View { revision: 1, wanted, wanted_revision: 1, state: None, state_revision: 0, members: [].into() };
+        let mut status = DatastoreStatus { view, artifacts: Vec::new(), deployment: None, starting: Vec::new() };
+        assert_eq!(members(&status, Age::Existing)[0][3], "starting");
+        status.view.state = Some(ClusterState::default());
+        assert_eq!(members(&status, Age::New)[0][3], "starting");
+        assert_eq!(members(&status, Age::Existing)[0][3], "offline");
+        status.starting.push(1);
+        assert_eq!(members(&status, Age::Existing)[0][3], "starting");
+    }
 }

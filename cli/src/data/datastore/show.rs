@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use api::controller::{self as endpoints, DatastoreChange, DatastoreStatus, Rows, Tool};
 use os::clock::WallTime;
+use types::Fault;
 use types::datastore::Cause;
 
 use super::chosen::Chosen;
-use super::progress::{failed, follow, members, word};
+use super::progress::{Age, failed, follow, members, word};
 use crate::data::resource::path;
 use crate::support::follow::Follower;
 use crate::support::term::{self, Format};
@@ -108,7 +109,30 @@ impl Chosen<'_> {
     }
 
     pub(super) fn print(&self, tool: Tool) -> Result<()> {
-        let mut found = self.tool(tool)?;
+        self.print_rows(self.tool(tool)?)
+    }
+
+    /// Print the slow statements of a recent period, and the start that they really cover.
+    pub(super) fn print_slow(&self, period: &str) -> Result<()> {
+        let query = [("since", period)];
+        let mut found =
+            self.controller.call_query(&endpoints::DATASTORE_TOOL, &path(&self.resource), &query, &Tool::Slow)?;
+        let Some(column) = found.columns.iter().position(|name| name == "since") else {
+            let error = Fault::NoSuchEndpoint.error("the cluster's controller is too old for --since");
+            bail!(error.hint("upgrade the cluster, or leave the flag out"));
+        };
+        if self.context.format == Format::Json {
+            return term::json(&found);
+        }
+        if let Some(since) = found.rows.first().and_then(|row| row.get(column)) {
+            term::note(&format!("statements since {}", os::text::plain(since)));
+        }
+        found.columns.truncate(column);
+        found.rows.iter_mut().for_each(|row| row.truncate(column));
+        self.print_rows(found)
+    }
+
+    fn print_rows(&self, mut found: Rows) -> Result<()> {
         if self.context.format == Format::Json {
             return term::json(&found);
         }
@@ -156,12 +180,19 @@ impl Chosen<'_> {
             summary.unwrap_or_else(|error| Rows::named([("warning", error.to_string())])).rows,
         ]
         .concat();
+        // The members must be shown even if the conditions cannot be read.
+        let mut conditions = quick.call(&endpoints::APP_CONDITIONS, &[self.app.id.as_str()], &()).unwrap_or_default();
+        conditions.retain(|one| one.subject.kind == "datastore" && one.subject.name == wanted.name.as_str());
         if self.context.format == Format::Json {
-            return term::json(&serde_json::json!({ "facts": facts, "view": view }));
+            return term::json(&serde_json::json!({ "facts": facts, "view": view, "conditions": conditions }));
         }
         facts.iter().for_each(|row| term::out(&format!("{:<18} {}", row[0], os::text::plain(&row[1]))));
         term::out("");
-        term::table(&["MEMBER", "HOST", "ROLE", "STATUS", "NOTES"], &members(&status));
+        term::table(&["MEMBER", "HOST", "ROLE", "STATUS", "NOTES"], &members(&status, Age::Existing));
+        if !conditions.is_empty() {
+            term::out("");
+            crate::cluster::status::print_conditions(&conditions, 9);
+        }
         Ok(())
     }
 }
