@@ -235,7 +235,8 @@ fn restore(chosen: &Chosen<'_>, consent: Consent, passed: Passed) -> Result<Exit
         term::note(&format!("using the server's own pg_restore, because the newest is unavailable: {error:#}"));
         None
     });
-    chosen.client_on(clients, include_str!("restore.sh").trim_end(), passed)
+    let script = [include_str!("pg/plain_dump.sh"), include_str!("restore.sh").trim_end()].concat();
+    chosen.client_on(clients, &script, passed)
 }
 
 fn upgrade(chosen: &Chosen<'_>, args: &Upgrade) -> Result<()> {

@@ -3,11 +3,11 @@ ask() { psql -d "$URL" -XqAt -v ON_ERROR_STOP=1 -c "$1" </dev/null; }
 # Explain why the table of contents cannot be read.
 refuse() {
     if [ "$(head -c 5 /tmp/head | tr -d '\0')" != PGDMP ]; then
-        echo 'expected a dump from `pg_dump --format=custom`; for SQL: slipway pg psql < FILE'
+        echo 'expected a dump in the custom format of pg_dump, or uncompressed SQL; nothing was changed'
     elif grep -q 'unsupported version' /tmp/error; then
         made=$(head -c 300 /tmp/head | grep -aoE '[0-9]{1,2}\.[0-9]+ \(|[0-9]{2}\.[0-9]{1,2}' | head -n 1 | tr -d ' (')
         echo "the dump is from PostgreSQL ${made:-of a newer version}, which $(pg_restore --version) cannot read"
-        echo 'dump it as SQL instead: pg_dump --no-owner --no-acl SOURCE | slipway pg psql'
+        echo 'dump it as SQL instead: pg_dump SOURCE | slipway pg restore'
     else
         cat /tmp/error
         echo 'the dump is damaged or incomplete; nothing was changed'
@@ -62,14 +62,7 @@ show_extensions() {
         from pg_extension join pg_namespace n on n.oid = extnamespace where nspname not in ('public', 'pg_catalog', 'extensions') group by nspname" >&2
 }
 
-restore() {
-    # The newest programs read the dumps of all versions.
-    PATH=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1):$PATH
-    # A dump lists its contents at its beginning.
-    head -c 64M >/tmp/head
-    pg_restore --list /tmp/head >/tmp/all 2>/tmp/error || refuse
-    installed=$(ask "select string_agg(extname, ' ') from pg_extension where extowner = 10")
-    allowed=$(ask "select string_agg(name, ' ') from pg_available_extensions e join pg_available_extension_versions v using (name) where version = default_version and (trusted or not superuser)")
+load_archive() {
     server=$(ask 'show server_version_num')
     choose "$installed" "$allowed" >/tmp/list
     options=(--use-list=/tmp/list --clean --if-exists --no-owner --no-acl --no-tablespaces --single-transaction)
@@ -82,8 +75,46 @@ restore() {
             pg_restore --file=- "${options[@]}" "$@" | for_any_server | psql -d "$URL" -Xq -v ON_ERROR_STOP=1 --output=/dev/null
         )
     fi
+}
+
+is_text() { [ -s /tmp/head ] && [ "$(head -c 5 /tmp/head | tr -d '\0')" != PGDMP ] && [ "$(head -c 4096 /tmp/head | tr -cd '\0' | wc -c)" = 0 ]; }
+
+load_sql() {
+    if [ $# -gt 0 ]; then
+        echo 'the arguments of pg_restore do not apply to SQL; nothing was changed' >&2
+        exit 1
+    fi
+    cat /tmp/head - | (
+        set -o pipefail
+        for_any_server | as_one_transaction "$installed" "$allowed" | psql -d "$URL" -Xq -v ON_ERROR_STOP=1 --output=/dev/null
+    ) || {
+        echo 'nothing was changed; SQL replaces existing tables only if it is from `pg_dump --clean --if-exists`' >&2
+        exit 1
+    }
+}
+
+restore() {
+    # The newest programs read the dumps of all versions.
+    PATH=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1):$PATH
+    # The checks of the database know a restore by this name.
+    export PGAPPNAME=pg_restore
+    # A dump lists its contents at its beginning.
+    head -c 64M >/tmp/head
+    if is_text; then
+        load=load_sql
+    else
+        pg_restore --list /tmp/head >/tmp/all 2>/tmp/error || refuse
+        load=load_archive
+    fi
+    installed=$(ask "select string_agg(extname, ' ') from pg_extension where extowner = 10")
+    allowed=$(ask "select string_agg(name, ' ') from pg_available_extensions e join pg_available_extension_versions v using (name) where version = default_version and (trusted or not superuser)")
+    echo 'Loading the dump' >&2
+    $load "$@"
     show_extensions
+    echo 'Gathering statistics for the planner' >&2
     ask 'set client_min_messages = error; analyze'
+    ask "select format('Restored the dump in %s s: the database has %s %s and %s', $SECONDS, count(*), case count(*) when 1 then 'table' else 'tables' end,
+        pg_size_pretty(pg_database_size(current_database()))) from pg_stat_user_tables" >&2
 }
 
 restore
