@@ -96,6 +96,7 @@ cargo xtask testbed VERB
   pg-faults [--faults N] [--seed S] [--only FAULT,..] [--peer-rounds N] [--restores N]
                               N faults (200) on a Postgres of three members under clients that check it; some alternating with Patroni (3);
                               then restores (10) to random seconds of that time
+  pg-routine [MINUTES]        pgbench for MINUTES (30) beside dumps, backups and migrations, some of them slow: no alert may be sent
   engine-faults [N] [--only FAULT,..] [--seed S]
                               N faults (100) on the host of a Redis and a MariaDB member, under checking clients, Django and RQ
   standby-faults [N] [MB] [--xfs] [--only FAULT,..] [--seed S]
@@ -242,6 +243,7 @@ fn run() -> Result<()> {
         }
         Some("overlay") => print!("{}", overlay::run(number(1, 7))),
         Some("encryption") => testbed::scenario::encryption::run(&args[1..]),
+        Some("pg-routine") => return testbed::scenario::pg::routine::run(number(1, 30)),
         Some("pg-faults") => return pg_faults(&args),
         Some(
             verb

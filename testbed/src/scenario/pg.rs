@@ -13,6 +13,7 @@ use crate::{Cluster, say};
 
 pub mod faults;
 mod patroni;
+pub mod routine;
 
 /// How long anything may take to come back.
 pub const PATIENCE: Duration = Duration::from_secs(150);

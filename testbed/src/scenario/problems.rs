@@ -210,7 +210,7 @@ impl Rig {
     }
 }
 
-fn titles(alerts: &[Value]) -> String {
+pub(super) fn titles(alerts: &[Value]) -> String {
     alerts.iter().fold(String::new(), |mut text, alert| {
         let _ = write!(text, "\n    {} {}", alert["type"], alert["data"]["condition"]["evidence"]);
         text

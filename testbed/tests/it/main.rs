@@ -17,6 +17,7 @@ mod comforts;
 mod compose;
 mod conditions;
 mod dashboard;
+mod database_faults;
 mod datastores;
 mod disk_full;
 mod dockerfile_corpus;
