@@ -209,8 +209,13 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
                 Effect::Announce(report) => shared.post(|latest| {
                     // The archiver maintains these fields.
                     let Report { backup_error, backup_ms, .. } = latest.report.take().unwrap_or_default();
-                    latest.report =
-                        Some(Report { backup_error, backup_ms, applies_settings: true, can_replicate: true, ..report });
+                    latest.report = Some(Report {
+                        backup_error,
+                        backup_ms,
+                        applies_settings: true,
+                        can_replicate: true,
+                        ..*report
+                    });
                 }),
                 Effect::Propose(revision, state) => {
                     shared.post(|latest| latest.proposal = (latest.proposal.0 + 1, Some((revision, state))))

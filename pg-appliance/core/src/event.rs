@@ -120,7 +120,7 @@ pub enum Effect {
     /// Point the pool at this address, or pause it.
     Pool(Option<String>),
     /// Publish this member's report.
-    Announce(Report),
+    Announce(Box<Report>),
     /// End the job.
     Exit,
 }

@@ -1,5 +1,6 @@
 //! One member's state machine: its state, and the logic common to all roles.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::rc::Rc;
 use alloc::string::String;
@@ -262,7 +263,7 @@ impl Peer {
             report.position = self.health.position;
             report.backlog_s = backlog_s;
             self.announced = (report.clone(), self.now);
-            effects.push(Effect::Announce(report));
+            effects.push(Effect::Announce(Box::new(report)));
         }
     }
 

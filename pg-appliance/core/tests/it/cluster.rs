@@ -257,7 +257,7 @@ impl Cluster {
                 Effect::Pool(None) => self.world.at(later, seat.into(), Message::Told(run, Event::Paused)),
                 Effect::Pool(Some(_)) => {}
                 Effect::Announce(report) => {
-                    self.job(seat).report = report;
+                    self.job(seat).report = *report;
                     self.beat(seat);
                 }
                 Effect::Exit => {
