@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::{Child, Command, Stdio};
 use std::slice::from_ref;
 
+use os::clock::WallTime;
 use serde_json::Value;
 use testbed::cluster::{Cluster, Options};
 use testbed::scenario::pg::{self, Database, PATIENCE, psql};
@@ -299,6 +300,24 @@ fn checksum_with_standbys(shop: &Shop) {
     }
 }
 
+fn counts_after_a_switchover(shop: &Shop) {
+    let before = os::clock::wall().unix_millis() / 1_000 * 1_000;
+    let switch = || (shop.database.pg(&shop.host, &["switchover"]).code == 0).then_some(());
+    testkit::wait_until("a switchover", PATIENCE, switch);
+    let slow = testkit::wait_until("a statement of the new primary", PATIENCE, || {
+        shop.sql("select 1 as anew");
+        let slow = shop.host.json(&["--app", "shop", "pg", "top", "--slow", "--since", "1h"]);
+        slow["rows"].get(0).cloned()
+    });
+    let since_ms = |text: &str| WallTime::parse(text).unwrap().unix_millis();
+    assert!(since_ms(slow[5].as_str().unwrap()) >= before, "{slow}");
+    let since = testkit::wait_until("the unused index", PATIENCE, || {
+        let info = shop.database.ask(&shop.host, &["info"]);
+        Some(info.split_once("those indexes since ")?.1.split_once(';')?.0.to_owned())
+    });
+    assert!(since_ms(&since) >= before, "{since}");
+}
+
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
 fn cluster_postgres_loads_sql_and_reports_slow_statements_waste_and_damage() {
@@ -307,6 +326,7 @@ fn cluster_postgres_loads_sql_and_reports_slow_statements_waste_and_damage() {
         ("slow statements", slow_statements),
         ("bloat and indexes", bloat_and_indexes),
         ("checksum with standbys", checksum_with_standbys),
+        ("counts after a switchover", counts_after_a_switchover),
     ]);
 }
 
