@@ -128,7 +128,7 @@ fn per_second(milli: u64) -> String {
     format!("{}/s", thousandths(milli))
 }
 
-fn latency(micros: u64) -> String {
+pub(crate) fn latency(micros: u64) -> String {
     match micros {
         0..1_000_000 => format!("{} ms", thousandths(micros)),
         _ => format!("{} s", thousandths(micros / 1_000)),

@@ -84,6 +84,7 @@ fn add_host(world: &World, name: &str, sample: HostSample, shutdown: &Shutdown) 
     let service = service.on(&HOST_HISTORY, |_, _, query| {
         let mut point = MetricsPoint { recorded_ms: 60_000, requests: 1, ..MetricsPoint::default() };
         point.durations[4] = 1;
+        point.slowest_at_least_us = 6_000;
         point.cpu_milli = if query.app.is_some() { 5 } else { 500 };
         let step = |step: u64| MetricsPoint { time_ms: (query.from_s + step * query.step_s) * 1_000, ..point.clone() };
         Ok((0..query.steps).map(step).collect())
@@ -243,7 +244,7 @@ fn history_is_the_sum_of_the_hosts_and_names_those_that_are_missing() {
     let MetricsPoint { time_ms, recorded_ms, cpu_milli, requests, latency_p50_us, .. } = history.points[0];
     assert_eq!(
         (time_ms, recorded_ms, cpu_milli, requests, latency_p50_us),
-        (history.from_ms, 60_000, 10, 2, Some(7_500))
+        (history.from_ms, 60_000, 10, 2, Some(6_000))
     );
     // The first host has no such endpoint, like one of an earlier release.
     assert_eq!(history.missing, ["h1", "h4"].map(|name| name.parse().unwrap()));

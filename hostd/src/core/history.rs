@@ -11,11 +11,19 @@ use types::AppId;
 use types::traffic::{BUCKETS_US, Tally};
 
 /// The size of a stored record. All numbers are little-endian: the checksum of the rest (4 bytes), the Unix minute (4), CPU time
-/// (8), memory (8), then 4 bytes each for the recorded time, the requests, the errors and the 15 buckets.
+/// (6), the slowest request (2), memory (8), then 4 bytes each for the recorded time, the requests, the errors and the 15 buckets.
 const RECORD_BYTES: usize = 96;
 
 /// Enters every checksum, so that records of another format are gaps.
-const FORMAT_VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 2;
+
+/// This format has 8 bytes for the CPU time, of which the last two are zero. It is read as one whose slowest request is unknown.
+const FORMAT_VERSION_WITHOUT_SLOWEST: u8 = 1;
+
+const CPU_BITS: u32 = 48;
+
+/// The slowest request is a floating-point number with this many bits of precision, below 5 bits of exponent.
+const MANTISSA_BITS: u32 = 11;
 
 const FINE: Tier = Tier { step_s: FINE_STEP_S, records: FINE_RETENTION_S / FINE_STEP_S, first: 0 };
 const COARSE: Tier = Tier { step_s: COARSE_STEP_S, records: RETENTION_S / COARSE_STEP_S + 12, first: FINE.records };
@@ -33,7 +41,7 @@ pub(crate) enum Series {
     App(AppId),
 }
 
-/// The use during a span of time. Every field is a sum, so records of any spans can be added.
+/// The use during a span of time. Every field is a sum or a maximum, so records of any spans can be added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Record {
     /// The length of the span.
@@ -44,6 +52,7 @@ pub(crate) struct Record {
     pub(crate) requests: u64,
     pub(crate) errors: u64,
     pub(crate) durations: [u64; BUCKETS_US.len() + 1],
+    pub(crate) slowest_at_least_us: u64,
 }
 
 impl Record {
@@ -58,6 +67,7 @@ impl Record {
         for (own, more) in self.durations.iter_mut().zip(other.durations).chain(sums) {
             *own = own.saturating_add(more);
         }
+        self.slowest_at_least_us = self.slowest_at_least_us.max(other.slowest_at_least_us);
     }
 
     pub(crate) fn hold_memory(&mut self, bytes: u64, millis: u64) {
@@ -65,30 +75,39 @@ impl Record {
     }
 
     pub(crate) fn count(&mut self, tally: &Tally) {
-        let errors = metrics::errors(tally);
-        self.add(&Record { requests: tally.requests(), errors, durations: tally.durations, ..Record::default() });
+        self.add(&Record {
+            requests: tally.requests(),
+            errors: metrics::errors(tally),
+            durations: tally.durations,
+            slowest_at_least_us: tally.slowest_at_least_us(),
+            ..Record::default()
+        });
     }
 
     fn encode(&self, time_s: u64) -> Vec<u8> {
         let short = |number: u64| u32::try_from(number).unwrap_or(u32::MAX).to_le_bytes();
         let mut body = short(time_s / 60).to_vec();
-        body.extend([self.cpu_us, self.memory_kib_ms].into_iter().flat_map(u64::to_le_bytes));
+        let cpu_and_slowest = self.cpu_us.min((1 << CPU_BITS) - 1) | (pack(self.slowest_at_least_us) << CPU_BITS);
+        body.extend([cpu_and_slowest, self.memory_kib_ms].into_iter().flat_map(u64::to_le_bytes));
         body.extend([self.millis, self.requests, self.errors].into_iter().chain(self.durations).flat_map(short));
-        [&checksum(&body)[..], &body].concat()
+        [&checksum(&body, FORMAT_VERSION)[..], &body].concat()
     }
 
     /// The record and its time in Unix seconds; `None` for one that is damaged or was never written.
     fn decode(bytes: &[u8]) -> Option<(u64, Record)> {
         let (sum, body) = bytes.split_first_chunk::<4>()?;
         let (minute, rest) = body.split_first_chunk::<4>()?;
-        if *minute == [0; 4] || *sum != checksum(body) {
+        let is_intact = |version| *sum == checksum(body, version);
+        if *minute == [0; 4] || !(is_intact(FORMAT_VERSION) || is_intact(FORMAT_VERSION_WITHOUT_SLOWEST)) {
             return None;
         }
-        let (cpu_us, rest) = rest.split_first_chunk()?;
+        let (cpu_and_slowest, rest) = rest.split_first_chunk()?;
+        let cpu_and_slowest = u64::from_le_bytes(*cpu_and_slowest);
         let (memory, rest) = rest.split_first_chunk()?;
         let mut numbers = rest.as_chunks().0.iter().map(|bytes| u64::from(u32::from_le_bytes(*bytes)));
         let record = Record {
-            cpu_us: u64::from_le_bytes(*cpu_us),
+            cpu_us: cpu_and_slowest % (1 << CPU_BITS),
+            slowest_at_least_us: unpack(cpu_and_slowest >> CPU_BITS),
             memory_kib_ms: u64::from_le_bytes(*memory),
             millis: numbers.next()?,
             requests: numbers.next()?,
@@ -99,8 +118,19 @@ impl Record {
     }
 }
 
-fn checksum(body: &[u8]) -> [u8; 4] {
-    let [sum @ .., _, _, _, _] = stdx::hash(body.iter().copied().chain([FORMAT_VERSION])).to_le_bytes();
+/// A duration in 16 bits, rounded down.
+fn pack(micros: u64) -> u64 {
+    let micros = micros.min(unpack(u16::MAX.into()));
+    let exponent = (u64::BITS - micros.leading_zeros()).saturating_sub(MANTISSA_BITS);
+    (u64::from(exponent) << MANTISSA_BITS) | (micros >> exponent)
+}
+
+fn unpack(packed: u64) -> u64 {
+    (packed % (1 << MANTISSA_BITS)) << (packed >> MANTISSA_BITS)
+}
+
+fn checksum(body: &[u8], version: u8) -> [u8; 4] {
+    let [sum @ .., _, _, _, _] = stdx::hash(body.iter().copied().chain([version])).to_le_bytes();
     sum
 }
 
@@ -176,6 +206,7 @@ pub(crate) fn points(query: &HistoryQuery, host: &[(u64, Record)], series: &[(u6
         requests: sum.requests,
         errors: sum.errors,
         durations: sum.durations,
+        slowest_at_least_us: sum.slowest_at_least_us,
         ..MetricsPoint::default()
     };
     sums.into_iter().filter(|(_, sum)| sum.millis > 0).map(point).collect()
@@ -195,7 +226,8 @@ mod tests {
                 let mut short = || rng.below(1 << 32);
                 let record = Record {
                     millis: short(),
-                    cpu_us: short() << 30,
+                    cpu_us: short() << 16,
+                    slowest_at_least_us: unpack(short() >> 16),
                     memory_kib_ms: short() << 32,
                     requests: short(),
                     errors: short(),
@@ -215,6 +247,33 @@ mod tests {
                 assert_eq!(Record::decode(&new_bytes[..cut]), None, "cut at {cut}");
             }
         });
+    }
+
+    #[test]
+    fn record_of_the_first_format_is_read() {
+        let mut body = 7_u32.to_le_bytes().to_vec();
+        body.extend([600_000_000_u64, 9].into_iter().flat_map(u64::to_le_bytes));
+        body.extend([60_000_u32, 3, 1].into_iter().chain([2; 15]).flat_map(u32::to_le_bytes));
+        let stored = [&checksum(&body, 1)[..], &body].concat();
+        let expected = Record {
+            millis: 60_000,
+            cpu_us: 600_000_000,
+            memory_kib_ms: 9,
+            requests: 3,
+            errors: 1,
+            durations: [2; 15],
+            slowest_at_least_us: 0,
+        };
+        assert_eq!(Record::decode(&stored), Some((420, expected)));
+    }
+
+    #[test]
+    fn stored_slowest_request_is_rounded_down() {
+        for micros in [0, 1, 2_047, 2_049, 5_500_000, 86_400_000_000] {
+            let stored = unpack(pack(micros));
+            assert!(stored <= micros && stored >= micros - micros / 1_000, "{micros} became {stored}");
+        }
+        assert_eq!(pack(u64::MAX), u64::from(u16::MAX));
     }
 
     #[test]

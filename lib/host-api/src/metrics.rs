@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use host_types::traffic::{BUCKETS_US, Tally};
+use host_types::traffic::{BUCKETS_US, Tally, percentile_us};
 use host_types::{AppId, HostId, JobId, ProcessType, RouteId};
 use rpc::endpoint::Endpoint;
 use schemars::JsonSchema;
@@ -169,6 +169,8 @@ pub struct MetricsPoint {
     pub latency_p95_us: Option<u64>,
     /// The 99th percentile.
     pub latency_p99_us: Option<u64>,
+    /// A duration that the slowest request reached or exceeded, in microseconds; 0 if unknown. It limits the percentiles.
+    pub slowest_at_least_us: u64,
     /// A histogram of the durations of requests, with buckets up to 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250 and 500 ms, 1, 2.5,
     /// 5 and 30 s, and above.
     pub durations: [u64; BUCKETS_US.len() + 1],
@@ -187,25 +189,10 @@ impl MetricsPoint {
         for (own, more) in self.durations.iter_mut().zip(other.durations).chain(sums) {
             *own = own.saturating_add(more);
         }
-        self.latency_p50_us = self.percentile_us(50);
-        self.latency_p95_us = self.percentile_us(95);
-        self.latency_p99_us = self.percentile_us(99);
-    }
-
-    /// Interpolates within a bucket, as Prometheus does. A percentile above all bounds is reported as the highest bound.
-    fn percentile_us(&self, percent: u128) -> Option<u64> {
-        let rank = self.durations.iter().copied().map(u128::from).sum::<u128>() * percent;
-        let mut below = 0;
-        let mut lower = 0;
-        for (upper, count) in BUCKETS_US.into_iter().zip(self.durations) {
-            let count = u128::from(count) * 100;
-            if count > 0 && below + count >= rank {
-                return u64::try_from(u128::from(upper - lower) * (rank - below) / count).ok().map(|part| lower + part);
-            }
-            below += count;
-            lower = upper;
-        }
-        (rank > 0).then_some(lower)
+        self.slowest_at_least_us = self.slowest_at_least_us.max(other.slowest_at_least_us);
+        self.latency_p50_us = percentile_us(&self.durations, self.slowest_at_least_us, 50);
+        self.latency_p95_us = percentile_us(&self.durations, self.slowest_at_least_us, 95);
+        self.latency_p99_us = percentile_us(&self.durations, self.slowest_at_least_us, 99);
     }
 }
 
@@ -226,6 +213,7 @@ mod tests {
             for (bucket, count) in buckets {
                 let mut part = MetricsPoint::default();
                 part.durations[*bucket] = *count;
+                part.slowest_at_least_us = BUCKETS_US.get(*bucket).copied().unwrap_or(0);
                 sum.add(&part);
             }
             [sum.latency_p50_us, sum.latency_p95_us, sum.latency_p99_us]
@@ -234,5 +222,16 @@ mod tests {
         assert_eq!(of(&[(4, 1)]), [Some(7_500), Some(9_750), Some(9_950)]);
         assert_eq!(of(&[(0, 90), (10, 10)]), [Some(277), Some(750_000), Some(950_000)]);
         assert_eq!(of(&[(14, u64::MAX), (14, 1)]), [Some(30_000_000); 3]);
+    }
+
+    #[test]
+    fn percentiles_of_a_sum_stay_below_the_slowest_request_of_its_parts() {
+        let mut sum = MetricsPoint::default();
+        for slowest_at_least_us in [5_500_000, 5_100_000] {
+            let mut part = MetricsPoint { slowest_at_least_us, ..MetricsPoint::default() };
+            part.durations[13] = 10;
+            sum.add(&part);
+        }
+        assert_eq!(sum.latency_p99_us, Some(5_500_000));
     }
 }

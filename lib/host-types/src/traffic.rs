@@ -7,6 +7,9 @@ use core::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+#[cfg(test)]
+mod tests;
+
 /// Upper bounds of the buckets of durations, in microseconds.
 pub const BUCKETS_US: [u64; 14] = [
     500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000, 5_000_000,
@@ -25,6 +28,8 @@ pub struct Tally {
     pub durations: [u64; BUCKETS_US.len() + 1],
     /// The sum of those durations, in microseconds.
     pub total_us: u64,
+    /// The same sum for each bucket.
+    pub bucket_totals_us: [u64; BUCKETS_US.len() + 1],
     /// Body bytes received from clients.
     pub bytes_in: u64,
     /// Body bytes sent to clients.
@@ -39,7 +44,9 @@ impl Tally {
         self.bytes_out += bytes_out;
         if let Some(took) = took {
             let micros = took.as_secs() * 1_000_000 + u64::from(took.subsec_micros());
-            self.durations[BUCKETS_US.partition_point(|bound| *bound < micros)] += 1;
+            let bucket = BUCKETS_US.partition_point(|bound| *bound < micros);
+            self.durations[bucket] += 1;
+            self.bucket_totals_us[bucket] += micros;
             self.total_us += micros;
         }
     }
@@ -63,6 +70,7 @@ impl Tally {
             (&mut self.bytes_out, other.bytes_out),
         ];
         self.durations.iter_mut().zip(other.durations).chain(sums).for_each(apply);
+        self.bucket_totals_us.iter_mut().zip(other.bucket_totals_us).for_each(apply);
     }
 
     /// The total number of requests.
@@ -71,17 +79,44 @@ impl Tally {
         self.statuses.values().sum()
     }
 
-    /// The upper bound of the bucket that contains this percentile. `None` if there are no requests, or the percentile
-    /// is above all bounds.
+    /// A lower bound for the duration of the slowest request, in microseconds: the mean of the highest bucket.
+    ///
+    /// A maximum would be exact, but that of a period cannot be computed from two samples of a counter.
     #[must_use]
-    pub fn within(&self, percent: u64) -> Option<Duration> {
-        let (all, mut below) = (self.durations.iter().sum::<u64>(), 0);
-        let found = BUCKETS_US.iter().zip(self.durations).find(|(_, count)| {
-            below += count;
-            below > 0 && below * 100 >= all * percent
-        });
-        found.map(|(bound, _)| Duration::from_micros(*bound))
+    pub fn slowest_at_least_us(&self) -> u64 {
+        let highest = self.durations.iter().rposition(|count| *count > 0);
+        highest.map_or(0, |bucket| self.bucket_totals_us[bucket] / self.durations[bucket])
     }
+
+    /// The [`percentile_us`] of the requests.
+    #[must_use]
+    pub fn percentile_us(&self, percent: u8) -> Option<u64> {
+        percentile_us(&self.durations, self.slowest_at_least_us(), percent)
+    }
+}
+
+/// Estimate a percentile of a histogram, in microseconds. `None` if there are no requests.
+///
+/// The estimate is interpolated within its bucket, but is never above the slowest request: it is limited to `slowest_at_least_us`,
+/// or to the start of the highest bucket if that is more.
+#[must_use]
+pub fn percentile_us(durations: &[u64; BUCKETS_US.len() + 1], slowest_at_least_us: u64, percent: u8) -> Option<u64> {
+    let highest = durations.iter().rposition(|count| *count > 0)?;
+    let highest_start_us = highest.checked_sub(1).map_or(0, |below| BUCKETS_US[below]);
+    let limit_us = slowest_at_least_us.max(highest_start_us);
+    let rank = durations.iter().copied().map(u128::from).sum::<u128>() * u128::from(percent);
+    let mut below = 0;
+    let mut lower = 0;
+    for (upper, count) in BUCKETS_US.into_iter().zip(durations) {
+        let count = u128::from(*count) * 100;
+        if count > 0 && below + count >= rank {
+            let part = u64::try_from(u128::from(upper - lower) * (rank - below) / count).ok()?;
+            return Some(limit_us.min(lower + part));
+        }
+        below += count;
+        lower = upper;
+    }
+    Some(limit_us)
 }
 
 /// An access log entry for a completed request.

@@ -30,7 +30,7 @@ fn requests_are_counted_and_shown_by_route() {
         Standalone::with(&json!({ "routes": routes, "services": { "toy": [toy.addr] }, "workers": 2 }));
     (0..10).for_each(|_| drop(router.client().post("/echo", b"abc").unwrap()));
     let (id, tally) = router.admin.call(&TRAFFIC, &[], &()).unwrap().pop_first().unwrap();
-    assert!((tally.statuses[&200], tally.bytes_in) == (10, 30) && tally.within(99).is_some());
+    assert!((tally.statuses[&200], tally.bytes_in) == (10, 30) && tally.percentile_us(99).is_some());
     let metrics = router.metrics();
     for line in [
         "route_requests_total{route=\"toy.example/echo\",class=\"2xx\",status=\"200\"} 10\n".to_owned(),

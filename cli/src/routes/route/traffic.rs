@@ -12,6 +12,7 @@ use types::route::Route;
 use types::traffic::{Access, Tally};
 use types::units::format_size;
 
+use crate::jobs::metrics::latency;
 use crate::jobs::top::{CLEAR, LOOK};
 use crate::support::context::Context;
 use crate::support::term::{self, Format};
@@ -57,9 +58,11 @@ fn row(route: &Route, tally: &Tally, all: u64, span: Duration) -> Vec<String> {
         let tenths = each_second(10 * tally.statuses.range(statuses).map(|(_, count)| count).sum::<u64>());
         format!("{}.{}", tenths / 10, tenths % 10)
     };
-    let beyond = if tally.total_us > 0 { ">30s" } else { "-" };
-    let [p50, p99] =
-        [50, 99].map(|percent| tally.within(percent).map_or(beyond.to_owned(), |bound| format!("<{bound:?}")));
+    let [p50, p99] = [50, 99].map(|percent| match tally.percentile_us(percent) {
+        // Scripts split the row at spaces.
+        Some(micros) => latency(micros).replace(' ', ""),
+        None => "-".to_owned(),
+    });
     let [bytes_in, bytes_out] = [tally.bytes_in, tally.bytes_out].map(|bytes| format_size(each_second(bytes)));
     vec![
         route.to_string(),
