@@ -397,6 +397,7 @@ pub fn shim_plan(job: &JobId, run: u32, spec: &JobSpec, resources: &RunResources
         wiring,
         logs_output,
         logs_error,
+        is_router: logs::is_router(spec),
         memory_bytes,
         memory_hint,
         secrets: Secrets::of(spec, &resources.ring),

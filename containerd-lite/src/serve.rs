@@ -65,6 +65,7 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .lines(&endpoints::JOB_LOG, |agent, call, (), out| log::of_job(agent, call, out))
         .lines(&endpoints::APP_LOG, |agent, call, (), out| log::of_app(agent, call, out))
         .lines(&host_api::logs::HOST_SEARCH, |agent, call, (), out| log::search(agent, call, out))
+        .on(&host_api::breakdown::HOST_BREAKDOWN, |agent, call, query| log::breakdown(agent, call, &query))
         .lines(&endpoints::STACK, |agent, call, (), out| make_layer(agent, call, out))
         .on(&endpoints::STACK_LAYER, |agent, call, ()| {
             find_layer(agent, call.param(0))?.ok_or_else(|| ApiError::not_found("stack layer", call.param(0)))

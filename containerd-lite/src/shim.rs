@@ -138,6 +138,7 @@ fn prepare(dir: &Path) -> Result<Shim, ShimError> {
     sign_lock().map_err(kernel("write the shim's lock"))?;
     let (plan, program, streams) = make::job(dir)?;
     let log = segments::Writer::open(&dir.join(names::LOG))?.retaining(logs::Logs::of_job_dir(dir));
+    let request_logs = if plan.is_router { open_request_logs(dir, &plan.job) } else { None };
     let pid = program.pid();
     let job = StoredProcess { pid, started: process::started(pid).unwrap_or(0) };
     let shim = i32::try_from(std::process::id()).unwrap_or(0);
@@ -155,6 +156,7 @@ fn prepare(dir: &Path) -> Result<Shim, ShimError> {
         clients: Vec::new(),
         log,
         lines: Lines::new(now),
+        request_logs,
         job,
         ended: None,
         linger_until: None,
@@ -162,6 +164,15 @@ fn prepare(dir: &Path) -> Result<Shim, ShimError> {
         lease_check_at: (!plan.leases.is_empty()).then_some(now),
         has_lost_lease: false,
         plan,
+    })
+}
+
+/// A router must start even if they cannot be written. Its requests are then read from its own log.
+fn open_request_logs(dir: &Path, job: &host_types::JobId) -> Option<logs::RequestLogs> {
+    let rng = stdx::Rng::new(os::entropy::seed());
+    logs::RequestLogs::open(&logs::Logs::of_job_dir(dir), job, rng).unwrap_or_else(|error| {
+        log::warn!(job:% = job, error:% = os::text::chain(&error); "cannot start the request logs");
+        None
     })
 }
 
@@ -199,6 +210,7 @@ struct Shim {
     clients: Vec<Client>,
     log: segments::Writer,
     lines: Lines,
+    request_logs: Option<logs::RequestLogs>,
     ended: Option<DownReason>,
     linger_until: Option<Instant>,
     leases: lease::Watch,

@@ -105,12 +105,13 @@ impl Writer {
             self.time = os::clock::wall().to_string();
         }
         let instance = record.backend.and_then(|id| routing.backend(id)).map(|backend| backend.instance.as_str());
-        let line = Line { time: &self.time, record, instance };
+        let line = Line { time: &self.time, record, instance, log_percent: None };
         // A slow subscriber misses some requests.
         taps.for_each(|tap| drop(tap.to.try_send(line.to_access())));
         if !is_logged {
             return;
         }
+        let line = Line { log_percent: sample, ..line };
         let app = route.and_then(|route| route.parent_ref.rsplit_once('/')).map(|(_, app)| app);
         if self.form == AccessLog::Json || route.is_some_and(|route| route.policy.log_json) {
             line.write_json(app, &mut self.batch);

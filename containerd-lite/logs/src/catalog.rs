@@ -4,6 +4,7 @@
 //! DATA_DIR/jobs/<job>/log/                 while the job has a directory
 //!          logs/<app id>/<job>.<type>/     the archive, afterwards
 //!          logs/<app id>/router            present if the app's jobs are routers
+//!          request-logs/<app id>/<job>/     the app's requests at the router with that job id
 //!          log-retention.json              a copy of the cluster's setting, which shims read too
 //! ```
 //!
@@ -14,12 +15,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use data_dir::jobdir::{self, JobDir};
-use host_types::job::Isolation;
+use host_types::job::{Isolation, JobSpec};
 use host_types::{AppId, JobId};
 
 use crate::segments::{self, Position, Reader, SegmentError, failed};
 
 const ROUTER_MARK: &str = "router";
+
+/// A file in a router's log, present if the apps' request logs cover that log from its start.
+const COPIED_MARK: &str = "requests-copied";
 
 /// The logs of a host.
 #[derive(Clone, Debug)]
@@ -40,6 +44,9 @@ pub struct JobLog {
     pub process_type: String,
     /// Whether the job is a router, whose log has the requests of all apps.
     pub is_router: bool,
+    /// Whether this is a request log: the requests of `app` at the router `job`.
+    pub(super) is_request_log: bool,
+    job_dir: PathBuf,
     current: PathBuf,
     archived: PathBuf,
 }
@@ -59,8 +66,22 @@ impl JobLog {
     /// Whether the log gets no more lines.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        let Some(dir) = self.current.parent().filter(|dir| dir.exists()) else { return true };
-        JobDir::at(dir).state().ok().flatten().is_some_and(|state| state.forgotten)
+        self.is_archived() || JobDir::at(&self.job_dir).state().ok().flatten().is_some_and(|state| state.forgotten)
+    }
+
+    /// Whether the job's directory is gone.
+    pub(super) fn is_archived(&self) -> bool {
+        !self.job_dir.exists()
+    }
+
+    /// Whether the requests in this log of a router are also in the apps' request logs.
+    pub(super) fn has_copied_requests(&self) -> bool {
+        self.dirs().iter().any(|dir| dir.join(COPIED_MARK).exists())
+    }
+
+    pub(super) fn mark_requests_copied(&self) -> Result<(), SegmentError> {
+        let mark = self.current.join(COPIED_MARK);
+        fs::write(&mark, "").map_err(failed("create", &mark))
     }
 }
 
@@ -86,15 +107,40 @@ impl Logs {
     }
 
     fn log(&self, job: JobId, app: AppId, process_type: &str, is_router: bool) -> JobLog {
+        let job_dir = JobDir::of(&self.jobs_dir(), &job);
         JobLog {
-            current: JobDir::of(&self.jobs_dir(), &job).log(),
+            current: job_dir.log(),
+            job_dir: job_dir.path().to_path_buf(),
             archived: self.app_dir(&app).join(format!("{job}.{process_type}")),
             job,
             app,
             app_name: None,
             process_type: process_type.to_owned(),
             is_router,
+            is_request_log: false,
         }
+    }
+
+    pub(super) fn requests_dir(&self) -> PathBuf {
+        self.data_dir.join("request-logs")
+    }
+
+    /// The log of an app's requests at one router. It need not exist.
+    pub(super) fn request_log(&self, router: &JobId, app: &AppId) -> JobLog {
+        let dir = self.requests_dir().join(app.as_str()).join(router.as_str());
+        let log = self.log(router.clone(), app.clone(), host_api::services::ROUTER, false);
+        JobLog { is_request_log: true, current: dir.clone(), archived: dir, ..log }
+    }
+
+    /// The apps that have request logs.
+    pub(super) fn apps_with_requests(&self) -> Result<Vec<AppId>, SegmentError> {
+        Ok(names(&self.requests_dir())?.iter().filter_map(|name| AppId::parse(name).ok()).collect())
+    }
+
+    /// The request logs of an app, at current and earlier routers.
+    pub(super) fn request_logs(&self, app: &AppId) -> Result<Vec<JobLog>, SegmentError> {
+        let routers = names(&self.requests_dir().join(app.as_str()))?;
+        Ok(routers.iter().filter_map(|name| JobId::parse(name).ok()).map(|job| self.request_log(&job, app)).collect())
     }
 
     /// The jobs that have a directory, in order.
@@ -110,8 +156,7 @@ impl Logs {
     #[must_use]
     pub fn of_job(&self, job: &JobId) -> Option<JobLog> {
         let spec = JobDir::of(&self.jobs_dir(), job).claim().ok()??.spec;
-        let is_router =
-            matches!(spec.isolation, Isolation::Platform) && spec.app_name.as_str() == host_api::services::ROUTER;
+        let is_router = is_router(&spec);
         let log = self.log(job.clone(), spec.app, spec.process_type.as_str(), is_router);
         Some(JobLog { app_name: Some(spec.app_name.to_string()), ..log })
     }
@@ -163,12 +208,23 @@ impl Logs {
     }
 
     /// Remove an archived log that has no segment left, and its app's directory if that was the last.
-    pub(super) fn remove_if_empty(&self, log: &JobLog) {
-        if segments::numbers(&log.archived).is_ok_and(|numbers| numbers.is_empty()) {
-            let _ = fs::remove_dir(&log.archived);
-            let _ = fs::remove_dir(self.app_dir(&log.app));
+    pub(super) fn remove_if_empty(log: &JobLog) {
+        let is_being_created = log.is_request_log && !log.has_ended();
+        if is_being_created || !segments::numbers(&log.archived).is_ok_and(|numbers| numbers.is_empty()) {
+            return;
+        }
+        let _ = fs::remove_file(log.archived.join(COPIED_MARK));
+        let _ = fs::remove_dir(&log.archived);
+        if let Some(app_dir) = log.archived.parent() {
+            let _ = fs::remove_dir(app_dir);
         }
     }
+}
+
+/// Whether a job is a router, whose log has the requests of all apps.
+#[must_use]
+pub fn is_router(spec: &JobSpec) -> bool {
+    matches!(spec.isolation, Isolation::Platform) && spec.app_name.as_str() == host_api::services::ROUTER
 }
 
 /// The entries of a directory; none if it does not exist.

@@ -2,6 +2,8 @@
 //!
 //! `lines` turns a job's output into records, and `segments` stores them. `catalog` finds the logs, `scan` turns records into matching lines, `search` merges the retained lines of several logs, and
 //! [`Tail`] reads the new lines of one. [`read`] combines them for a request. `retention` deletes.
+//!
+//! A router's log has the requests of all apps. `request_log` copies each into a log of its app, and `breakdown` sums those.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -15,18 +17,22 @@ use host_types::{AppId, HostId};
 use crate::lines::Source;
 use crate::segments::{Position, Reader, SegmentError};
 
+mod breakdown;
 mod catalog;
 pub mod limits;
 pub mod lines;
 mod request;
+mod request_log;
 mod retention;
 mod scan;
 mod search;
 mod segment_file;
 pub mod segments;
 
-pub use catalog::{JobLog, Logs};
+pub use breakdown::breakdown;
+pub use catalog::{JobLog, Logs, is_router};
 pub use request::{LogQuery, read};
+pub use request_log::RequestLogs;
 use scan::{Filter, Scanner};
 
 /// The streams to include.
@@ -98,6 +104,7 @@ impl Origin {
     fn line(&self, time_ms: u64, source: Source, end: Position, text: &[u8]) -> Line {
         let (stream, author) = match source {
             _ if self.requests_of.is_some() => (LogStream::Stdout, "slipway"),
+            Source::Out | Source::Err if self.log.is_request_log => (LogStream::Stdout, "slipway"),
             Source::Out => (LogStream::Stdout, "app"),
             Source::Err => (LogStream::Stderr, "app"),
             Source::System => (LogStream::Init, "slipway"),

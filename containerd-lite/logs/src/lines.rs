@@ -225,7 +225,7 @@ impl Lines {
 const RESUME_TOKENS: u64 = LOG_BURST_BYTES / 4;
 
 /// Bytes of a record beside its text.
-const RECORD_OVERHEAD: u64 = 18;
+pub(crate) const RECORD_OVERHEAD: u64 = 18;
 
 fn append(wall_ms: u64, source: Source, end: char, text: &[u8], records: &mut Vec<u8>) {
     write!(records, "{wall_ms} {}{end} ", source.letter()).expect("a Vec takes every write");

@@ -11,6 +11,7 @@ use super::scan::{Filter, Pattern};
 use super::search::{Criteria, Search, Step};
 use super::{JobLog, Logs, Origin, Streams, Tail};
 use crate::limits::LOG_LINES_MAX;
+use crate::request_log;
 use crate::segments::{Position, SegmentError};
 
 /// Poll interval of a followed log: too short for users to notice, and an idle follower costs almost nothing.
@@ -85,15 +86,24 @@ impl LogQuery {
             .is_none_or(|name| job.as_str() == name || (!name.is_empty() && job.uuid().starts_with(name.as_str())))
     }
 
-    fn origin(&self, host: &HostId, log: JobLog) -> Option<Origin> {
+    fn origin(&self, logs: &Logs, host: &HostId, log: JobLog) -> Option<Origin> {
         let is_of_app = |app: &AppId| log.app == *app || log.app_name.as_deref() == Some(app.as_str());
         let is_chosen = self.app.as_ref().is_none_or(is_of_app)
             && self.process_type.as_ref().is_none_or(|kind| log.process_type == *kind);
         let is_hidden =
             (self.hides_builds && log.process_type == "build") || (self.hides_scrub && log.process_type == "scrub");
         let streams = if is_hidden { Streams { stdout: false, stderr: false, ..self.streams } } else { self.streams };
-        let origin = Origin { streams, ..Origin::of(host, log) };
-        if is_chosen { Some(origin) } else { origin.for_requests(self.app.as_ref().filter(|_| self.has_requests)?) }
+        let origin = match self.requests_of() {
+            _ if is_chosen => Origin::of(host, log),
+            Some(app) if log.is_router => request_log::origin(logs, host, log, app),
+            _ => return None,
+        };
+        Some(Origin { streams, ..origin })
+    }
+
+    /// The app whose requests are read too.
+    fn requests_of(&self) -> Option<&AppId> {
+        if self.has_requests { self.app.as_ref() } else { None }
     }
 
     /// The logs to read among those of jobs with a directory that are not `known` yet.
@@ -101,7 +111,7 @@ impl LogQuery {
         let jobs = logs.jobs()?.into_iter().filter(|job| self.names(job) && !known.contains(job));
         let found: Vec<JobLog> = jobs.filter_map(|job| logs.of_job(&job)).collect();
         known.extend(found.iter().map(|log| log.job.clone()));
-        Ok(found.into_iter().filter_map(|log| self.origin(host, log)).collect())
+        Ok(found.into_iter().filter_map(|log| self.origin(logs, host, log)).collect())
     }
 
     /// All logs to read. The archive is listed last, so that a log that moves there meanwhile is found.
@@ -111,9 +121,25 @@ impl LogQuery {
             if self.app.as_ref().is_none_or(|wanted| *wanted == app) || (self.has_requests && logs.is_router(&app)) {
                 let archived = logs.archived(&app)?.into_iter();
                 let archived = archived.filter(|log| self.names(&log.job) && !known.contains(&log.job));
-                origins.extend(archived.filter_map(|log| self.origin(host, log)));
+                origins.extend(archived.filter_map(|log| self.origin(logs, host, log)));
             }
         }
+        if let Some(app) = self.requests_of() {
+            // A request log can outlast the log of its router.
+            for log in logs.request_logs(app)? {
+                if self.names(&log.job) && origins.iter().all(|origin| origin.log.job != log.job) {
+                    origins.push(Origin { streams: self.streams, ..Origin::of(host, log) });
+                }
+            }
+        }
+        Ok(origins)
+    }
+
+    /// The logs that have the requests of an app.
+    pub(super) fn request_origins(logs: &Logs, host: &HostId, app: &AppId) -> Result<Vec<Origin>, ApiError> {
+        let query = LogQuery { has_requests: true, ..LogQuery::parse(Some(app.clone()), |_| None)? };
+        let mut origins = query.all(logs, host, &mut BTreeSet::new()).map_err(|error| internal(&error))?;
+        origins.retain(|origin| origin.log.is_request_log || origin.requests_of.is_some());
         Ok(origins)
     }
 
@@ -126,7 +152,7 @@ impl LogQuery {
     }
 }
 
-fn internal(error: &SegmentError) -> ApiError {
+pub(super) fn internal(error: &SegmentError) -> ApiError {
     ApiError::new(Code::Internal, os::text::chain(error))
 }
 
@@ -224,7 +250,7 @@ impl Request<'_> {
             polls = polls.wrapping_add(1);
             if polls.is_multiple_of(POLLS_PER_LISTING) {
                 // An archived log gets no more lines.
-                tails.retain(|tail| !is_idle || tail.origin.log.dir() == tail.origin.log.dirs()[0]);
+                tails.retain(|tail| !is_idle || !tail.origin.log.is_archived());
                 for origin in self.query.current(self.logs, self.host, &mut self.known)? {
                     tails.push(Tail::after(Arc::new(origin), &self.filter, Position { number: 1, offset: 0 })?);
                 }

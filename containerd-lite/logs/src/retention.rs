@@ -1,6 +1,7 @@
 //! Deletes the segments that exceed the retention: by age, by the size of an app's logs, and by the size of all logs.
 //!
 //! When all logs together are too large, the largest apps are cut to a common size, so one app cannot displace another's lines.
+//! An app's request logs count apart from its output, so that a flood of requests does not displace that either.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -25,6 +26,13 @@ const HEADROOM_BYTES: u64 = 256 << 20;
 
 /// The size of an app's logs that a nearly full disk leaves.
 const FLOOR_BYTES: u64 = LOG_SEGMENTS * LOG_SEGMENT_BYTES;
+
+/// The logs that share one limit of size.
+enum Account {
+    /// The output of an app, with the logs of its jobs that have a directory.
+    Output(AppId, Vec<JobLog>),
+    Requests(AppId),
+}
 
 /// A segment on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,11 +148,14 @@ impl Logs {
         for log in self.jobs()?.iter().filter_map(|job| self.of_job(job)) {
             apps.entry(log.app.clone()).or_default().push(log);
         }
+        let mut accounts = Vec::from_iter(apps.into_iter().map(|(app, current)| Account::Output(app, current)));
+        accounts.extend(self.apps_with_requests()?.into_iter().map(Account::Requests));
         let oldest_ms = retention.oldest_ms(now_ms);
-        let mut sizes = vec![u64::MAX; apps.len()];
+        let mut sizes = vec![u64::MAX; accounts.len()];
         let cut = |sizes: &mut [u64], bytes_max: u64| {
-            for ((app, current), size) in apps.iter().zip(sizes).filter(|(_, size)| **size > bytes_max) {
-                *size = self.trim_app(app, current, bytes_max, oldest_ms).unwrap_or_else(|error| {
+            for (account, size) in accounts.iter().zip(sizes).filter(|(_, size)| **size > bytes_max) {
+                *size = self.trim_account(account, bytes_max, oldest_ms).unwrap_or_else(|error| {
+                    let (Account::Output(app, _) | Account::Requests(app)) = account;
                     log::warn!(app:% = app, error:% = os::text::chain(&error); "cannot delete old logs");
                     0
                 });
@@ -166,17 +177,27 @@ impl Logs {
         Ok(())
     }
 
+    fn logs_of(&self, account: &Account) -> Result<Vec<JobLog>, SegmentError> {
+        match account {
+            Account::Output(app, current) => {
+                let mut logs = self.archived(app)?;
+                logs.retain(|log| current.iter().all(|other| other.job != log.job));
+                logs.extend_from_slice(current);
+                Ok(logs)
+            }
+            Account::Requests(app) => self.request_logs(app),
+        }
+    }
+
     /// Returns the size that remains.
-    fn trim_app(&self, app: &AppId, current: &[JobLog], bytes_max: u64, oldest_ms: u64) -> Result<u64, SegmentError> {
-        let mut logs = self.archived(app)?;
-        logs.retain(|log| current.iter().all(|other| other.job != log.job));
-        logs.extend_from_slice(current);
+    fn trim_account(&self, account: &Account, bytes_max: u64, oldest_ms: u64) -> Result<u64, SegmentError> {
+        let logs = self.logs_of(account)?;
         let mut stored = Vec::new();
         for (index, log) in logs.iter().enumerate() {
             let dir = log.dir();
             let numbers = segments::numbers(dir)?;
             if numbers.is_empty() {
-                self.remove_if_empty(log);
+                Logs::remove_if_empty(log);
             }
             let mut modified_ms = 0;
             for &number in &numbers {
@@ -197,7 +218,7 @@ impl Logs {
         for segment in surplus(stored, bytes_max, oldest_ms) {
             let log = &logs[segment.log];
             segments::remove(log.dir(), segment.number)?;
-            self.remove_if_empty(log);
+            Logs::remove_if_empty(log);
             size -= segment.bytes;
         }
         Ok(size)

@@ -12,6 +12,7 @@ use regex_automata::{MatchKind, Span, meta};
 
 use super::Origin;
 use crate::lines::{self, LogRecord, Source};
+use crate::request_log;
 
 /// Maximum size of a reassembled line. A longer one is returned in pieces.
 pub(super) const LINE_BYTES_MAX: usize = 256 * 1024;
@@ -67,6 +68,8 @@ pub(super) struct Hit<'a> {
     /// The offset after its last record.
     pub(super) end: usize,
     pub(super) text: &'a [u8],
+    /// The number of lines that it stands for: more than one in a sampled part of a request log.
+    pub(super) weight: u64,
 }
 
 /// The unfinished line of each stream.
@@ -128,17 +131,26 @@ fn offer(
     end: usize,
     emit: &mut dyn FnMut(Hit<'_>) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
-    let text = match &origin.requests_of {
-        _ if !filter.overlaps(line.time_ms, line.time_ms) => None,
-        None => Some(line.text),
-        Some(app) => host_api::services::request_in(line.text)
-            .filter(|(of, _)| *of == app.as_str().as_bytes())
-            .map(|(_, text)| text),
-    };
-    match text.filter(|text| filter.pattern.as_ref().is_none_or(|pattern| pattern.regex.is_match(*text))) {
-        Some(text) => emit(Hit { time_ms: line.time_ms, source: line.source, end, text }),
-        None => ControlFlow::Continue(()),
+    if !filter.overlaps(line.time_ms, line.time_ms) {
+        return ControlFlow::Continue(());
     }
+    let Some((weight, text)) = message(origin, &line) else { return ControlFlow::Continue(()) };
+    if filter.pattern.as_ref().is_some_and(|pattern| !pattern.regex.is_match(text)) {
+        return ControlFlow::Continue(());
+    }
+    emit(Hit { time_ms: line.time_ms, source: line.source, end, text, weight })
+}
+
+/// The weight and the message of a line, if it belongs to the origin.
+fn message<'a>(origin: &Origin, line: &LogRecord<'a>) -> Option<(u64, &'a [u8])> {
+    if let Some(app) = &origin.requests_of {
+        let (of, text) = host_api::services::request_in(line.text)?;
+        return if of == app.as_str().as_bytes() { Some((1, text)) } else { None };
+    }
+    if origin.log.is_request_log && line.source != Source::System {
+        return request_log::split_weight(line.text);
+    }
+    Some((1, line.text))
 }
 
 /// The offset of the first mark of a partial record. A message that only looks like one costs time, and nothing else.

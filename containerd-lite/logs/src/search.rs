@@ -224,6 +224,26 @@ impl Search {
         Ok(Some(last.len()))
     }
 
+    /// Pass all lines to `visit`, in no particular order. `go_on` is called for each segment; if it returns false, so does this.
+    pub(super) fn visit_all(
+        mut self,
+        go_on: &mut dyn FnMut() -> bool,
+        visit: &mut dyn FnMut(&Hit<'_>),
+    ) -> Result<bool, SegmentError> {
+        for mut log in self.logs {
+            while let Some(segment) = log.segments.pop_front() {
+                if !go_on() {
+                    return Ok(false);
+                }
+                log.scan(segment.number, &self.criteria, &mut self.buffer, &mut |hit, _| {
+                    visit(hit);
+                    ControlFlow::Continue(())
+                })?;
+            }
+        }
+        Ok(true)
+    }
+
     pub(super) fn step(&mut self) -> Result<Step, SegmentError> {
         let Some(Reverse((_, index))) = self.queue.pop() else { return Ok(Step::End) };
         let log = &mut self.logs[index];

@@ -57,7 +57,8 @@ pub fn path(dir: &Path, number: u64) -> PathBuf {
 pub struct Writer {
     dir: PathBuf,
     number: u64,
-    file: File,
+    /// `None` after [`Writer::close`].
+    file: Option<File>,
     bytes: u64,
     /// The source of the retention setting. Without one, [`LOG_SEGMENTS`] files are kept.
     logs: Option<Logs>,
@@ -71,10 +72,9 @@ impl Writer {
     pub fn open(dir: &Path) -> Result<Writer, SegmentError> {
         fs::create_dir_all(dir).map_err(failed("create the directory of", dir))?;
         let number = numbers(dir)?.last().copied().unwrap_or(1);
-        let file = open(dir, number)?;
-        let mut writer = Writer { dir: dir.to_path_buf(), number, file, bytes: 0, logs: None };
-        writer.cut_torn_tail().map_err(failed("repair", &path(dir, number)))?;
-        Ok(writer)
+        let mut file = open(dir, number)?;
+        let bytes = cut_torn_tail(&mut file).map_err(failed("repair", &path(dir, number)))?;
+        Ok(Writer { dir: dir.to_path_buf(), number, file: Some(file), bytes, logs: None })
     }
 
     /// Keep as many files as the host's retention setting allows. The daemon limits the sum of all jobs, but may be down.
@@ -83,16 +83,9 @@ impl Writer {
         Writer { logs: Some(logs), ..self }
     }
 
-    fn cut_torn_tail(&mut self) -> io::Result<()> {
-        let mut content = Vec::new();
-        self.file.seek(SeekFrom::Start(0))?;
-        self.file.read_to_end(&mut content)?;
-        let whole = content.iter().rposition(|b| *b == b'\n').map_or(0, |at| at + 1);
-        self.bytes = whole as u64;
-        if whole < content.len() {
-            self.file.set_len(self.bytes)?;
-        }
-        Ok(())
+    /// Release the file descriptor until the next append.
+    pub(crate) fn close(&mut self) {
+        self.file = None;
     }
 
     /// Append whole records.
@@ -103,9 +96,13 @@ impl Writer {
         if self.bytes >= LOG_SEGMENT_BYTES {
             self.rotate()?;
         }
-        if let Err(error) = self.file.write_all(records) {
+        let file = match &mut self.file {
+            Some(file) => file,
+            None => self.file.insert(open(&self.dir, self.number)?),
+        };
+        if let Err(error) = file.write_all(records) {
             // Truncate the partial write, so that the next record begins on its own line.
-            let _ = self.file.set_len(self.bytes);
+            let _ = file.set_len(self.bytes);
             return Err(failed("append to", &path(&self.dir, self.number))(error));
         }
         self.bytes += records.len() as u64;
@@ -119,11 +116,23 @@ impl Writer {
         for number in numbers.into_iter().filter(|number| number.saturating_add(keep) <= self.number + 1) {
             remove(&self.dir, number)?;
         }
-        self.file = open(&self.dir, self.number + 1)?;
+        self.file = Some(open(&self.dir, self.number + 1)?);
         self.number += 1;
         self.bytes = 0;
         Ok(())
     }
+}
+
+/// Returns the length that remains.
+fn cut_torn_tail(file: &mut File) -> io::Result<u64> {
+    let mut content = Vec::new();
+    file.seek(SeekFrom::Start(0))?;
+    file.read_to_end(&mut content)?;
+    let whole = content.iter().rposition(|b| *b == b'\n').map_or(0, |at| at + 1);
+    if whole < content.len() {
+        file.set_len(whole as u64)?;
+    }
+    Ok(whole as u64)
 }
 
 /// Remove a segment, unless it is gone: the shim and the daemon both remove old ones.

@@ -285,3 +285,5 @@ fn writer_follows_the_retention_setting() {
     (0..5).for_each(|_| writer.append(&vec![b'\n'; 1 << 20]).unwrap());
     assert_eq!(segments::numbers(log.dir()).unwrap(), [3, 4, 5]);
 }
+
+mod request_logs;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use host_api::breakdown::{HostBreakdown, Table};
 use host_api::logs::LogMessage;
 use host_api::logs::SearchEvent;
 use host_types::{ApiError, AppId, Code};
@@ -16,9 +17,16 @@ use crate::agent::Agent;
 /// Interval of the signs of life in a search that finds nothing.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
+fn app(call: &Call) -> Result<AppId, ApiError> {
+    AppId::parse(call.param(0)).map_err(|error| ApiError::invalid("app", error.rule))
+}
+
 fn app_query(call: &Call) -> Result<LogQuery, ApiError> {
-    let app = AppId::parse(call.param(0)).map_err(|error| ApiError::invalid("app", error.rule))?;
-    LogQuery::parse(Some(app), |name| call.query(name))
+    LogQuery::parse(Some(app(call)?), |name| call.query(name))
+}
+
+fn shutting_down() -> ApiError {
+    ApiError::retryable(Code::Unavailable, "the host agent is shutting down")
 }
 
 fn only_lines(event: SearchEvent) -> Option<LogMessage> {
@@ -47,6 +55,20 @@ pub(super) fn search(agent: &Agent, call: &Call, out: &mut LineWriter<'_, '_, Se
         sent_at = if is_due { now } else { sent_at };
         is_due.then_some(event)
     })
+}
+
+/// A breakdown reads as much as a search, so it shares their limits.
+pub(super) fn breakdown(agent: &Agent, call: &Call, query: &HostBreakdown) -> Result<Table, ApiError> {
+    let app = app(call)?;
+    let _slot = SEARCHED.open(Some(&app))?;
+    let options = &agent.shared.options;
+    let mut permit = None;
+    let table = logs::breakdown(&Logs::of(&options.data_dir), &options.host, &app, query, &mut || {
+        drop(permit.take());
+        permit = Some(CORES.acquire());
+        !options.shutdown.asked()
+    })?;
+    table.ok_or_else(shutting_down)
 }
 
 /// Send the items that `item` makes of the request's events.
@@ -80,5 +102,5 @@ fn stream<R: Serialize>(
         permit = searching.as_ref().map(|_| CORES.acquire());
         is_sent
     })?;
-    if is_complete { Ok(()) } else { Err(ApiError::retryable(Code::Unavailable, "the host agent is shutting down")) }
+    if is_complete { Ok(()) } else { Err(shutting_down()) }
 }

@@ -22,6 +22,7 @@ pub(super) struct Kept {
     pub(super) run: u32,
     pub(super) logs_output: bool,
     pub(super) logs_error: bool,
+    pub(super) is_router: bool,
     pub(super) memory_bytes: Option<u64>,
     pub(super) memory_hint: Option<String>,
     pub(super) leases: Vec<std::path::PathBuf>,
@@ -63,8 +64,8 @@ fn make(dir: &Path) -> Result<(Made, Vec<OwnedFd>), ShimError> {
     let has = [ends[0].is_some(), ends[1].is_some(), ends[2].is_some(), console.is_some()];
     fds.extend(ends.into_iter().flatten().chain(console));
     let is_attachable = plan.wiring != super::plan::Wiring::Output;
-    let ShimPlan { job, run, logs_output, logs_error, memory_bytes, memory_hint, leases, .. } = plan;
-    let plan = Kept { job, run, logs_output, logs_error, memory_bytes, memory_hint, leases };
+    let ShimPlan { job, run, logs_output, logs_error, is_router, memory_bytes, memory_hint, leases, .. } = plan;
+    let plan = Kept { job, run, logs_output, logs_error, is_router, memory_bytes, memory_hint, leases };
     Ok((Made { plan, saved, is_attachable, is_terminal, has }, fds))
 }
 

@@ -18,8 +18,14 @@ impl Shim {
         if number == JOB && self.is_logged(stream) {
             let source = if stream == Stream::Stderr { Source::Err } else { Source::Out };
             let mut records = Vec::new();
-            self.lines.push(now, os::clock::wall().unix_millis(), source, bytes, &mut records);
+            let wall_ms = os::clock::wall().unix_millis();
+            self.lines.push(now, wall_ms, source, bytes, &mut records);
             self.write_log(&records);
+            if let Some(request_logs) = &mut self.request_logs
+                && source == Source::Err
+            {
+                request_logs.push(now, wall_ms, bytes);
+            }
         }
         for client in &mut self.clients {
             let Role::Attached { session, wish, pace } = client.role else { continue };

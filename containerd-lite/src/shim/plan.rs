@@ -22,6 +22,9 @@ pub struct ShimPlan {
     pub logs_output: bool,
     /// Whether standard error is logged.
     pub logs_error: bool,
+    /// Whether the job is a router, whose standard error has the requests of all apps.
+    #[serde(default)]
+    pub is_router: bool,
     /// Its memory limit, for messages.
     #[serde(default)]
     pub memory_bytes: Option<u64>,

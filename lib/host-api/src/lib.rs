@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod blobs;
+pub mod breakdown;
 pub mod build;
 pub mod cell;
 pub mod datastore;

@@ -157,6 +157,12 @@ pub struct Access {
     /// The exact cause of the failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
+    /// Whether the response was a stream of server-sent events, whose duration is no latency.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub event_stream: bool,
+    /// The percentage of such requests that the route logs. Absent if it logs all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub log_percent: Option<u8>,
 }
 
 /// The share of a service's new requests that goes to one release, as during a canary.

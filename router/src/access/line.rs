@@ -17,6 +17,8 @@ pub(super) struct Line<'a> {
     pub(super) time: &'a str,
     pub(super) record: &'a Record,
     pub(super) instance: Option<&'a str>,
+    /// The percentage of such requests that is logged, if the route samples them.
+    pub(super) log_percent: Option<u8>,
 }
 
 impl Line<'_> {
@@ -43,6 +45,8 @@ impl Line<'_> {
             instance: self.instance.map(str::to_owned),
             code: record.code.map(str::to_owned),
             cause: record.cause.as_deref().map(|cause| cut(cause).into()),
+            event_stream: record.is_event_stream,
+            log_percent: self.log_percent,
         }
     }
 
@@ -71,6 +75,12 @@ impl Line<'_> {
         line.raw(" protocol=").raw(record.protocol);
         if let Some(instance) = self.instance {
             line.raw(" instance=").raw(instance);
+        }
+        if record.is_event_stream {
+            line.raw(" event_stream=true");
+        }
+        if let Some(percent) = self.log_percent {
+            line.raw(" log_percent=").number(percent.into());
         }
         if let Some(code) = record.code {
             line.raw(" code=").raw(code);

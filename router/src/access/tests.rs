@@ -28,7 +28,7 @@ fn record(path: &str, status: u16) -> Record {
 
 fn logfmt(record: &Record) -> String {
     let mut line = Vec::new();
-    Line { time: "T", record, instance: None }.write_logfmt("a1", &mut line);
+    Line { time: "T", record, instance: None, log_percent: None }.write_logfmt("a1", &mut line);
     String::from_utf8(line).unwrap()
 }
 
@@ -66,6 +66,16 @@ fn route_has_a_sample_and_all_its_failures_logged_in_its_own_form() {
         let lines = String::from_utf8(std::mem::take(&mut writer.batch)).unwrap();
         assert!(expected.contains(&lines.lines().count()), "{status}");
         let (app, said) = api::router::request_in(lines.lines().next().unwrap().as_bytes()).unwrap();
-        assert_eq!((app, serde_json::from_slice::<Access>(said).unwrap().path), (b"a1".as_slice(), record.path));
+        let access = serde_json::from_slice::<Access>(said).unwrap();
+        assert_eq!((app, access.path), (b"a1".as_slice(), record.path));
+        assert_eq!(access.log_percent, if status == 200 { Some(10) } else { None });
     }
+}
+
+#[test]
+fn line_marks_a_sample_and_an_event_stream() {
+    let record = Record { is_event_stream: true, ..record("/events", 200) };
+    let mut line = Vec::new();
+    Line { time: "T", record: &record, instance: None, log_percent: Some(5) }.write_logfmt("a1", &mut line);
+    assert!(line.ends_with(b" protocol=h2 event_stream=true log_percent=5"));
 }
