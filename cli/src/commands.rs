@@ -71,7 +71,7 @@ enum Command {
     Open,
     /// List an app's jobs
     Ps(ps::Ps),
-    /// Show the CPU and memory use of jobs, live
+    /// Show the CPU and memory use of jobs, or the slowest paths and busiest clients
     Top(top::Top),
     /// Graph the CPU, memory, requests, errors and latency of the last 7 days
     Metrics(metrics::Metrics),

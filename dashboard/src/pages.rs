@@ -39,6 +39,7 @@ pub(crate) const TABLE: &[Page] = &[
     page("/apps/:app/jobs/:job", "job", AppRead, app::job),
     page("/apps/:app/jobs/:job/terminal", "terminal", AppDeploy, app::job),
     page("/apps/:app/logs", "logs", AppRead, |request| Ok(json!({ "release": app::release(request)? }))),
+    page("/apps/:app/requests", "requests", AppRead, app::requests),
     page("/apps/:app/releases", "history", AppRead, |request| history::load(request, None)),
     page("/apps/:app/releases/:release", "release", AppRead, releases::one),
     page("/apps/:app/builds", "history", AppRead, |request| history::load(request, Some("build"))),

@@ -16,7 +16,7 @@ const TEMPLATES: &[(&str, &str)] = &templates!(
     "layout" "parts" "message" "sign-in" "overview" "new" "app" "app-overview" "job" "logs" "log-lines" "history"
     "release" "build" "project" "catalog" "catalog-file" "config" "config-preview" "domains" "databases" "database" "tasks" "volumes"
     "run" "github" "terminal" "settings" "hosts" "host" "backups" "alerts" "access" "sessions" "audit" "error" "rows" "secret"
-    "rollback-warning" "previews" "repository" "promotion" "people" "person" "account" "device" "credentials" "confirm"
+    "rollback-warning" "previews" "repository" "promotion" "people" "person" "account" "device" "credentials" "confirm" "requests"
 );
 
 /// Templates are compiled at their first use.
@@ -37,6 +37,7 @@ static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     environment.add_filter("utc", |time: Value| format!("{:.19}Z", wall_time(&time).to_string()));
     environment.add_filter("unix_ms", |time: Value| wall_time(&time).unix_millis());
     environment.add_filter("duration", format::duration);
+    environment.add_filter("latency", format::latency);
     environment.add_filter("seconds", format::exact_seconds);
     environment.add_filter("size", types::units::format_size);
     environment.add_filter("limit", types::units::format_binary_size);
@@ -75,6 +76,19 @@ pub(crate) fn error_data(error: &ApiError) -> serde_json::Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn page_of_requests_shows_paths_as_text() {
+        let mut table = api::breakdown::Table::default();
+        for (path, duration_us) in [("/<img/src=x>", Some(1_500)), ("/socket", None), ("/tail", None)] {
+            let request = api::breakdown::LoggedRequest { time_ms: 1, status: 200, duration_us, weight_milli: 1_000 };
+            table.count(path.to_owned(), &request);
+        }
+        let data = serde_json::json!({ "breakdown": table.rank(2), "path": "/apps/a/requests", "is_live": true });
+        let html = render("requests", &data).unwrap();
+        assert!(html.contains("&lt;img&#x2f;src=x&gt;") && !html.contains("<img"), "{html}");
+        assert!(html.contains("1.5 ms") && html.contains("100.0 %") && html.contains("Other paths"), "{html}");
+    }
 
     #[test]
     fn every_template_compiles_and_escapes_everything() {

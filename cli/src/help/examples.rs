@@ -98,6 +98,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway metrics", "the app's last hour"),
     ("slipway metrics --since 7d --host host1", "one host's last week"),
     ("slipway metrics -A --json", "the sum of all hosts, for a program"),
+    ("slipway top --by path --since 6h", "the paths that took the most time"),
+    ("slipway top --by client", "the clients that took the most time in the last hour"),
     ("slipway top -A --once", "all apps' jobs, once"),
     ("slipway status", "hosts, store and pending jobs"),
     ("slipway doctor", "problems of this host and its cluster, with fixes"),

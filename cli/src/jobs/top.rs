@@ -1,4 +1,4 @@
-//! `top`: the live resource use of jobs.
+//! `top`: the live resource use of jobs, or with `--by` an app's requests.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
@@ -16,6 +16,8 @@ use types::{HostId, JobId};
 
 use crate::support::context::{Context, no_app};
 use crate::support::term::{self, Format};
+
+mod requests;
 
 /// The refresh interval, over which CPU use is averaged.
 pub(crate) const LOOK: Duration = Duration::from_secs(2);
@@ -37,6 +39,8 @@ pub(crate) struct Top {
     /// Print once and exit
     #[arg(long)]
     once: bool,
+    #[command(flatten)]
+    requests: requests::Options,
 }
 
 /// A job's use during one interval.
@@ -62,6 +66,9 @@ struct Usage {
 type Seen = BTreeMap<JobId, (Instant, u64)>;
 
 pub(crate) fn top(context: &Context, args: &Top) -> Result<()> {
+    if args.requests.is_given() {
+        return requests::show(context, &args.requests);
+    }
     // One that is missing is not waited for: hosts can tell as well.
     let controller = if context.lacks_quorum()? { None } else { Some(context.controller()?) };
     let mut controller = controller.map(|client| client.patience(Duration::ZERO).timeout(Some(CONTROLLER_MAX)));

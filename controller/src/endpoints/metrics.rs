@@ -1,4 +1,4 @@
-//! `GET /metrics` for Prometheus, and the history of apps and hosts.
+//! `GET /metrics` for Prometheus, the history of apps and hosts, and the breakdown of an app's requests.
 //!
 //! A scrape waits for no other host for long: it reads the local store member's copy, and the hosts' totals through [`samples`].
 //! The controller counts nothing itself, so any controller can answer. No thread runs and nothing is cached before the first scrape.
@@ -11,6 +11,7 @@ use self::snapshot::Sources;
 use crate::records::state::Controller;
 
 mod app_families;
+mod breakdown;
 mod cluster_families;
 mod history;
 mod mirror;
@@ -31,5 +32,6 @@ pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller
             Ok(())
         })
         .on(&endpoints::APP_METRICS, |c, call, ()| history::of_app(c, call))
+        .on(&endpoints::REQUEST_BREAKDOWN, |c, call, ()| breakdown::of_app(c, call))
         .on(&endpoints::CLUSTER_METRICS, |c, call, ()| history::of_cluster(c, call))
 }

@@ -8,6 +8,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use api::backup_tables::{SETTINGS, Settings};
+use api::breakdown::{Grouping, HOST_BREAKDOWN, LoggedRequest, Table};
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::controller::{self as endpoints, Build, BuildStatus, NewRoute, NewToken};
 use api::health::CONDITIONS;
@@ -88,6 +89,16 @@ fn add_host(world: &World, name: &str, sample: HostSample, shutdown: &Shutdown) 
         point.cpu_milli = if query.app.is_some() { 5 } else { 500 };
         let step = |step: u64| MetricsPoint { time_ms: (query.from_s + step * query.step_s) * 1_000, ..point.clone() };
         Ok((0..query.steps).map(step).collect())
+    });
+    let service = service.on(&HOST_BREAKDOWN, |_, _, query| {
+        let names = if query.by == Grouping::Path { ["/<b>", "/slow"] } else { ["10.0.0.1", "10.0.0.2"] };
+        let mut table = Table::default();
+        for (name, micros) in names.into_iter().zip([1_000, 9_000]) {
+            let request =
+                LoggedRequest { time_ms: query.since_ms, status: 500, duration_us: Some(micros), weight_milli: 1_000 };
+            table.count(name.to_owned(), &request);
+        }
+        Ok(table)
     });
     service.listen(&host_socket_of(world.dir.path(), &host), shutdown).unwrap()
 }
@@ -229,6 +240,30 @@ fn metrics_token_reads_nothing_else_and_is_managed_only_by_cluster_admins() {
     for mixed in [new(Role::AppAdmin, &[METRICS_SCOPE]), new(Role::AppRead, &[METRICS_SCOPE, "blog"])] {
         assert_eq!(refusal(world.client.call(&endpoints::TOKEN_CREATE, &[], &mixed)).code, Code::Validation);
     }
+}
+
+#[test]
+fn breakdown_is_the_sum_of_the_hosts_and_names_those_that_are_missing() {
+    let world = World::new();
+    world.app("blog");
+    let shutdown = Shutdown::new();
+    let hosts = ["h2", "h3", "h4"].map(|name| add_host(&world, name, HostSample::default(), &shutdown));
+    api::cell::PRESENCE.delete(&world.store, &["h4"]).unwrap();
+    let get = |query: &[(&str, &str)]| world.client.call_query(&endpoints::REQUEST_BREAKDOWN, &["blog"], query, &());
+    let paths = get(&[("limit", "1")]).unwrap();
+    let first = &paths.groups[0];
+    assert_eq!((first.name.as_str(), first.requests, first.errors, first.time_permille), ("/slow", 2, 2, 900));
+    assert_eq!((paths.groups.len(), paths.other.unwrap().requests, paths.total.requests), (1, 2, 4));
+    // The first host has no such endpoint, like one of an earlier release.
+    assert_eq!(paths.missing, ["h1", "h4"].map(|name| name.parse().unwrap()));
+    let clients = get(&[("by", "client"), ("range", "86400")]).unwrap();
+    assert_eq!(clients.groups[0].name, "10.0.0.2");
+    assert!(clients.from_ms < paths.from_ms && clients.first_ms == Some(clients.from_ms));
+    for invalid in [("by", "host"), ("range", "0"), ("limit", "0"), ("limit", "501")] {
+        assert_eq!(refusal(get(&[invalid])).code, Code::Validation, "{invalid:?}");
+    }
+    shutdown.ask();
+    drop(hosts);
 }
 
 #[test]

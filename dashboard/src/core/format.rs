@@ -22,6 +22,10 @@ pub(crate) fn duration(millis: u64) -> String {
     }
 }
 
+pub(crate) fn latency(micros: u64) -> String {
+    if micros < 1_000_000 { format!("{} ms", thousandths(micros)) } else { duration(micros / 1_000) }
+}
+
 /// A number that is given in thousandths, with one or two significant decimals.
 pub(crate) fn thousandths(value: u64) -> String {
     match value {

@@ -1,4 +1,4 @@
-//! The pages of an app's jobs, graphs, variables and domains.
+//! The pages of an app's jobs, graphs, requests, variables and domains.
 
 use api::controller as endpoints;
 use api::metrics::MetricsHistory;
@@ -14,6 +14,9 @@ use crate::request::{Request, optional};
 
 /// The ended jobs that are listed.
 const ENDED_ROWS: usize = 5;
+
+/// The paths or clients that are listed.
+const REQUEST_GROUPS: &str = "50";
 
 /// The current release without the values of its variables; null if there is none.
 pub(super) fn release(request: &Request<'_>) -> Result<Value, ApiError> {
@@ -90,6 +93,13 @@ pub(super) fn job(request: &Request<'_>) -> Result<Value, ApiError> {
         return Err(ApiError::not_found("job", params[1]));
     }
     Ok(json!({ "name": params[1], "job": job, "decisions": decisions.unwrap_or_else(|| json!([])) }))
+}
+
+pub(super) fn requests(request: &Request<'_>) -> Result<Value, ApiError> {
+    let [range, _] = history_query(request);
+    let by = if request.query("by") == "client" { "client" } else { "path" };
+    let query = [range, ("by", by), ("limit", REQUEST_GROUPS)];
+    Ok(json!({ "breakdown": request.get(&endpoints::REQUEST_BREAKDOWN, &[request.param(0)], &query)? }))
 }
 
 pub(super) fn config(request: &Request<'_>) -> Result<Value, ApiError> {

@@ -402,6 +402,9 @@ endpoints! {
     ALL_USAGE: get "/usage", Needs::Some(Role::AppRead), () => Usage, READS;
     /// Get the traffic statistics of an app's routes.
     TRAFFIC: get "/apps/:app/traffic", Needs::App(Role::AppRead), () => Traffic, READS;
+    /// Get an app's requests by path or by client, ranked by their total time. Queries: `by` (`path`, the default, or `client`),
+    /// `range` in seconds before now (default: one hour), and `limit`, the number of groups (default: 20, at most 500).
+    REQUEST_BREAKDOWN: get "/apps/:app/requests" ["by" "range: integer" "limit: integer"], Needs::App(Role::AppRead), () => crate::breakdown::RequestBreakdown, READS;
     /// Stream a route's requests as they complete. The stream ends when one of the routers stops.
     ROUTE_REQUESTS: get "/apps/:app/routes/:type/:route/requests", Needs::App(Role::AppRead), () => Lines<types::traffic::Access>, READS;
 

@@ -35,5 +35,6 @@ pub mod users;
 pub mod verdicts;
 
 pub use host_api::{
-    blobs, build, cell, datastore, discovery, host, keyring, logs, metrics, paths, scheduling, stamp, standbys, trust,
+    blobs, breakdown, build, cell, datastore, discovery, host, keyring, logs, metrics, paths, scheduling, stamp,
+    standbys, trust,
 };
