@@ -294,6 +294,9 @@ mod tests {
             "ModuleNotFoundError: No module named 'pyzbar'",
             "could not open the file: No such file or directory",
             "The file was not found",
+            "bash: line 1: [SERVER_PROGRAM]: command not found",
+            "FileNotFoundError: [Errno 2] No such file or directory: '[git]'",
+            "sh: 1: [web.TOOL]: not found",
             "GET /favicon.ico: not found",
             "Collecting python-magic, which needs libmagic",
         ] {

@@ -1,32 +1,18 @@
-//! Masks the values of config variables in the text that a build leaves behind: its log, its error and its step names.
+//! Masks the secrets among the config variables in the text that a build leaves behind: its log, its error and its step names.
 
 use types::app::{Map, Release};
-use types::compose::ENVIRONMENT;
-use types::stack::{APP_DIR_SETTING, BUILD_CONTEXT, BUILD_TARGET, BUILDER, DOCKERFILE};
 
 /// Shorter values are not searched for across line breaks: they would match too much.
 const WRAPPED_BYTES_MIN: usize = 8;
 
-/// The settings that choose the Dockerfile and a project's files. They are not secret, and their values are common words of a log.
-const PUBLIC: [&str; 8] = [
-    APP_DIR_SETTING,
-    BUILDER,
-    DOCKERFILE,
-    BUILD_CONTEXT,
-    BUILD_TARGET,
-    ENVIRONMENT,
-    "COMPOSE_FILE",
-    "COMPOSE_PROFILES",
-];
-
-/// Every value that a build's jobs could read, by the label that replaces it.
+/// Every secret that a build's jobs could read, by the label that replaces it.
 #[derive(Debug, Default)]
 pub(crate) struct Secrets(Map);
 
 impl Secrets {
     /// Adds variables. A second value of the same name gets a numbered label.
     pub(crate) fn add(&mut self, prefix: &str, env: &Map) {
-        for (name, value) in env.iter().filter(|(name, _)| !PUBLIC.contains(&name.as_str())) {
+        for (name, value) in &types::secret::secrets(env) {
             // The log has no control characters, so a value is searched for without them too.
             let plain = Vec::from_iter(value.lines().map(os::text::plain)).join("\n");
             for value in [value.clone(), plain] {
@@ -77,7 +63,7 @@ impl Secrets {
             unwrapped.push_str(&without_whitespace(&text[start.max(done)..end.max(done)]));
             done = end.max(done);
         }
-        types::secret::mask(&(unwrapped + &text[done..]), &all)
+        types::secret::mask_all(&(unwrapped + &text[done..]), &all)
     }
 }
 
@@ -87,6 +73,8 @@ fn without_whitespace(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use types::stack::DOCKERFILE;
+
     use super::*;
     use crate::core::release::tests::first;
 

@@ -50,7 +50,7 @@ pub(crate) struct Log {
     /// Include the routers' line for each request
     #[arg(long, conflicts_with = "job")]
     requests: bool,
-    /// Replace the values of the app's config variables with their names
+    /// Replace the secret values of the app's config variables with their names
     #[arg(long)]
     masked: bool,
 }

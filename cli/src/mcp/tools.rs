@@ -126,7 +126,7 @@ pub(super) static TOOLS: [Tool; 17] = [
     ),
     reader(
         "logs",
-        "Read the latest output of an app's jobs, also of those that crashed. Values of config variables appear as [NAME].",
+        "Read the latest output of an app's jobs, also of those that crashed. Secret values of config variables appear as [NAME].",
         &[
             APP,
             ("lines", Kind::Number(10_000), "The number of lines. Default: 200"),

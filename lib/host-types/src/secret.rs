@@ -10,6 +10,8 @@ use alloc::vec::Vec;
 
 use crate::Map;
 
+mod public;
+
 /// The first character of an encrypted value. Environment variables cannot contain NUL, so user input is never mistaken
 /// for ciphertext, and the kernel refuses to start a program with a value that was not decrypted.
 pub const SEAL: char = '\0';
@@ -41,10 +43,32 @@ pub fn hide(env: &Map) -> Map {
     env.keys().map(|name| (name.clone(), HIDDEN.to_owned())).collect()
 }
 
-/// Replace each variable's value in `text` with `[NAME]`, since error output often repeats a program's configuration.
-/// Each line of a multi-line value is masked separately, as is the password of a URL.
+/// Replace the [`secrets`] of `env` in `text` with `[NAME]`, since error output often repeats a program's configuration.
 #[must_use]
 pub fn mask(text: &str, env: &Map) -> String {
+    mask_all(text, &secrets(env))
+}
+
+/// The variables that may be secrets. Of a command, only the credentials remain, one in each line.
+///
+/// A value counts as a secret unless it is known to be a setting, such as `NODE_ENV=production`.
+#[must_use]
+pub fn secrets(env: &Map) -> Map {
+    let mut secrets = Map::new();
+    for (name, value) in env {
+        if public::is_command(name) {
+            secrets.insert(name.clone(), public::credentials_in(value).join("\n"));
+        } else if !public::is_setting(name, value) {
+            secrets.insert(name.clone(), value.clone());
+        }
+    }
+    secrets
+}
+
+/// Replace every value of `env` in `text` with `[NAME]`. Each line of a multi-line value is masked separately, as is the password of
+/// a URL.
+#[must_use]
+pub fn mask_all(text: &str, env: &Map) -> String {
     let mut found: Vec<(&str, &str)> = Vec::new();
     for (name, value) in env {
         let lines = value.lines().map(str::trim).chain(password(value));
@@ -114,7 +138,71 @@ mod tests {
     fn url_without_a_password_is_masked_as_a_whole_only() {
         assert_eq!(password("https://example.org/a:b@c"), None);
         assert_eq!(password("redis://:only@cache"), Some("only"));
-        assert_eq!(mask("GET https://example.org/x", &env(&[("BASE", "https://example.org/")])), "GET [BASE]x");
+        assert_eq!(mask("GET https://example.org/a/x", &env(&[("HOOK", "https://example.org/a/")])), "GET [HOOK]x");
+    }
+
+    #[test]
+    fn settings_are_not_masked() {
+        for (name, value) in [
+            ("SLIPWAY_START_COMMAND", "notesserver"),
+            ("SLIPWAY_START_COMMAND", "gunicorn auth_service.wsgi:app --bind 0.0.0.0:$PORT --keep-alive 100000"),
+            ("SLIPWAY_BUILD_COMMAND", "NPM_TOKEN=$REGISTRY_TOKEN npm run build"),
+            ("SLIPWAY_PACKAGES", "ffmpeg,libmagic1t64"),
+            ("BUILDPACK_URL", "nodejs python"),
+            ("PYTHON_VERSION", "3.12.10"),
+            ("NODE_ENV", "production"),
+            ("FLAVOUR", "staging"),
+            ("DJANGO_SETTINGS_MODULE", "blog.settings"),
+            ("ALLOWED_HOSTS", "shop.example.com, .example.org"),
+            ("PGHOST", "leader.db.internal"),
+            ("TZ", "Europe/Berlin"),
+            ("UPLOAD_DIR", "/data/uploads"),
+            ("APP_NAME", "Monkey Shop"),
+            ("APP_URL", "https://shop.example.com/"),
+        ] {
+            assert_eq!(mask(value, &env(&[(name, value)])), value, "{name}");
+        }
+    }
+
+    #[test]
+    fn value_that_may_be_a_secret_is_masked_under_any_name() {
+        for (name, value) in [
+            ("POSTGRES_PASSWORD", "postgres"),
+            ("DB_PASS", "production"),
+            ("APIKEY_NAME", "swordfish"),
+            ("UNKNOWN", "swordfish"),
+            ("ADMIN_PATH", "/backstage"),
+            ("DOT_ENV", "A=swordfish"),
+            ("DB_HOST", "ann:swordfish@db"),
+            ("BUCKET_NAME", "f47ac10b58cc4372a5670e02"),
+            ("RPC_URL", "https://f47ac10b58cc4372a5670e02.example.com"),
+            ("HOOK_URL", "https://example.com/swordfish"),
+            ("BUILDPACK_URL", "https://swordfish@example.com/pack.git"),
+            ("SLIPWAY_GIT_LOGINS", "ann:swordfish@example.com"),
+            ("SLIPWAY_BUILD_ARG_LICENSE", "swordfish"),
+            ("/run/secrets/db_name", "swordfish"),
+        ] {
+            assert_eq!(mask(value, &env(&[(name, value)])), alloc::format!("[{name}]"));
+        }
+    }
+
+    #[test]
+    fn only_the_credentials_of_a_command_are_masked() {
+        for command in [
+            "NPM_TOKEN=swordfish npm ci",
+            "serve --api-key='swordfish' --port 8080",
+            "serve --password swordfish",
+            "serve --db=postgres://web:swordfish@db/app",
+            "curl -H 'Authorization: Bearer swordfish' example.com",
+            "curl -u ann:swordfish example.com",
+            "curl 'https://example.com/?a=1&token=swordfish'",
+            "git clone https://swordfish@example.com/a.git",
+        ] {
+            let masked = mask(command, &env(&[("SLIPWAY_BUILD_COMMAND", command)]));
+            assert_eq!(masked, command.replace("swordfish", "[SLIPWAY_BUILD_COMMAND]"));
+        }
+        let command = "serve f47ac10b58cc4372a5670e02";
+        assert_eq!(mask(command, &env(&[("SLIPWAY_START_COMMAND", command)])), "serve [SLIPWAY_START_COMMAND]");
     }
 
     #[test]

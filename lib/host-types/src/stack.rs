@@ -153,6 +153,10 @@ pub fn missing_program(line: &str) -> Option<&str> {
     const BEFORE_NAME: [&str; 4] =
         ["cannot run program ", "no such file or directory: ", "no such file or directory - ", "can't find "];
     fn name(word: &str) -> Option<&str> {
+        // `[NAME]` stands for a masked value.
+        if word.split('[').skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')) {
+            return None;
+        }
         let word = word.trim_matches(|c: char| !c.is_ascii_alphanumeric() && !"+/_".contains(c));
         let word = ["/usr/bin/", "/bin/"].iter().find_map(|dir| word.strip_prefix(dir)).unwrap_or(word);
         let is_name = word.starts_with(|c: char| c.is_ascii_alphanumeric())
