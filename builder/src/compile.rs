@@ -11,8 +11,8 @@ use stdx::IntoTree as _;
 use types::app::{ArtifactKind, Map};
 use types::job::{PlatformAccess, Resources, VolumeMount};
 use types::stack::{
-    self, BuildReply, BuildRequest, Built, CacheStart, Layer, LayerName, META_CONTENTS, META_DISTRIBUTION, META_LAYERS,
-    META_RUNTIMES, META_VERSION_SETTINGS,
+    self, BuildPhase, BuildReply, BuildRequest, Built, CacheStart, Layer, LayerName, META_CONTENTS, META_DISTRIBUTION,
+    META_LAYERS, META_RUNTIMES, META_VERSION_SETTINGS,
 };
 use types::units::format_size;
 use types::{ApiError, ArtifactId, Code, Digest, VolumeName};
@@ -33,6 +33,9 @@ pub(crate) const BUILD_CPU_WEIGHT: u32 = 10;
 
 /// The command of a build job.
 pub(crate) const JOB_ARGS: [&str; 2] = [BINARY, "builder"];
+
+/// The step from the end of one build job to the start of the next.
+const RESTARTING: &str = "Restarting on the app's layers";
 
 impl Context<'_> {
     fn artifact(&self, kind: ArtifactKind, layers: Vec<Digest>, size: u64, meta: Map) -> Result<ArtifactId, ApiError> {
@@ -108,20 +111,17 @@ impl Pipeline<'_> {
         }
         let mut layers = self.first_layers(stack)?;
         for attempt in 0..ATTEMPTS_MAX {
-            self.enter(if attempt == 0 { "Starting the build" } else { "Restarting on the app's layers" });
+            let phase = if attempt == 0 { "Starting the build" } else { RESTARTING };
+            if self.phases.current() != phase {
+                self.enter(phase);
+            }
             let previous_slug = reusable.map(|slug| slug.id.to_string()).unwrap_or_default();
             let job = NewJob { previous_slug, ..context.new_job(layers.clone(), stack)? };
             let mut job = AttachedJob::start(context, job, "build", output)?;
             self.feed(&job, BuildRequest { layers: self.state.layers.clone(), ..request.clone() })?;
             match api::build::read_reply(&mut job).map_err(failed("read the build's reply"))? {
-                BuildReply::Built(mut built) => {
-                    // Buildpacks choose the names of their steps, and app-read can list them.
-                    for text in
-                        built.phases.iter_mut().flat_map(|phase| [&mut phase.name].into_iter().chain(&mut phase.cache))
-                    {
-                        *text = self.secrets.mask(text);
-                    }
-                    self.phases.enter_after(clock::now(), &built.phases, "Publishing");
+                BuildReply::Built(built) => {
+                    self.enter_after(&built.phases, "", "Publishing");
                     let artifacts = vec![self.publish(&mut job, &built, &known, stack)?];
                     self.state.cache.iter_mut().for_each(|cache| cache.hosts.extend([job.host.clone()]));
                     let slug = Product {
@@ -142,7 +142,11 @@ impl Pipeline<'_> {
                     // Output may follow the reply. The exit code adds nothing.
                     let _ = job.finish();
                     if !layers::is_retried(&failure.wants) {
+                        self.enter_after(&failure.phases, "", "Ending the build");
                         return Err(failure.into());
+                    }
+                    if !failure.phases.is_empty() {
+                        self.enter_after(&failure.phases, " (before the restart)", RESTARTING);
                     }
                     let made = stack.layers(&failure.wants, context, output, &mut self.phases)?;
                     let named = |(layer, made): (&Layer, Result<Digest, ApiError>)| {
@@ -162,6 +166,18 @@ impl Pipeline<'_> {
             }
         }
         Err(ApiError::new(Code::BuildFailed, "the build requested more stack layers too many times"))
+    }
+
+    /// Records the steps of a build job, each with `suffix` after its name, and begins the next step.
+    fn enter_after(&mut self, steps: &[BuildPhase], suffix: &str, next: &str) {
+        // Buildpacks choose the names of their steps, and app-read can list them.
+        let masked = |step: &BuildPhase| BuildPhase {
+            name: self.secrets.mask(&step.name) + suffix,
+            millis: step.millis,
+            cache: step.cache.as_ref().map(|text| self.secrets.mask(text)),
+        };
+        let steps = Vec::from_iter(steps.iter().map(masked));
+        self.phases.enter_after(clock::now(), &steps, next);
     }
 
     /// The layers of the previous build, which most builds need again. Otherwise the job requests others.

@@ -126,6 +126,7 @@ impl Failure {
             message,
             wants: self.wants.clone(),
             optional: self.optional.clone(),
+            phases: Vec::new(),
         }
     }
 }

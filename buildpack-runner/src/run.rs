@@ -10,7 +10,7 @@ use appspec::manifest::Environment;
 use nix::unistd::{Gid, Uid, geteuid, setgid, setgroups, setuid};
 use stdx::IntoTree as _;
 use types::manifest::Manifest;
-use types::stack::{APP_DIR, APP_UID, BuildReply, BuildRequest, Built, CACHE_DIR, LayerName};
+use types::stack::{APP_DIR, APP_UID, BuildFailure, BuildReply, BuildRequest, Built, CACHE_DIR, LayerName};
 use types::units::format_size;
 
 use crate::buildpack::{self, Buildpack, Surroundings};
@@ -44,9 +44,10 @@ pub fn run(input: &mut dyn BufRead, reply: &mut dyn Write, people: &mut dyn Writ
                 return line(reply, &BuildReply::Failed(failure.reply())).map_err(|_| FailureCode::Io);
             }
             output.release();
+            let (phases, _) = output.phases();
             let failure = failure.or_offline(output.into_tail());
             // The exit code tells it too, if nobody reads this.
-            let _ = line(reply, &BuildReply::Failed(failure.reply()));
+            let _ = line(reply, &BuildReply::Failed(BuildFailure { phases, ..failure.reply() }));
             Err(failure.code)
         }
     }

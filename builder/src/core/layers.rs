@@ -108,7 +108,13 @@ mod tests {
     fn build_goes_without_an_optional_layer_once() {
         let layer = Layer::parse("run:gettext").unwrap();
         let wants = vec![layer.clone()];
-        let failure = BuildFailure { code: String::new(), message: String::new(), optional: wants.clone(), wants };
+        let failure = BuildFailure {
+            code: String::new(),
+            message: String::new(),
+            optional: wants.clone(),
+            wants,
+            phases: Vec::new(),
+        };
         let mut request = BuildRequest::default();
         let mut goes_on =
             |layer: &Layer, fault: Fault| go_without(layer.clone(), fault.error("x"), &failure, &mut request).is_ok();

@@ -507,6 +507,9 @@ pub struct BuildFailure {
     /// in [`BuildRequest::unavailable`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub optional: Vec<Layer>,
+    /// The phases up to the failure. Empty if the build only asks for its first layers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub phases: Vec<BuildPhase>,
 }
 
 impl From<BuildFailure> for crate::ApiError {
