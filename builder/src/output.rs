@@ -1,15 +1,22 @@
 //! Build output in Heroku's format. Each write goes to the client at once, and is kept for the build log.
 
 use std::collections::VecDeque;
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use api::silence::Silence;
+use os::clock;
+use stdx::Instant;
 use types::ApiError;
 
 use crate::limits::LOG_BYTES_MAX;
 
 const DETAIL: &str = "      ";
 const WARNING: &str = " !    ";
+
+/// The interval at which a build checks whether it has been silent for long.
+const SILENCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The transport that carries output to a client.
 pub trait Sink: Sync {
@@ -21,14 +28,25 @@ pub trait Sink: Sync {
     fn send_failure(&self, text: &[u8]) {
         self.send(text);
     }
+
+    /// Sends a sign of life. A sink that leads to the output of another build skips it, since that build sends its own.
+    fn send_reminder(&self, text: &[u8]) {
+        self.send(text);
+    }
 }
 
 /// The output of one build, shared by its threads.
 pub struct Output<'a> {
     sink: &'a dyn Sink,
     /// Orders the writes to the sink and the log. A slow client holds it, and does not block the readers of the log.
-    order: Mutex<()>,
+    order: Mutex<Written>,
     pub(crate) log: Log,
+}
+
+/// The end of the output that the client has.
+struct Written {
+    silence: Silence,
+    is_within_line: bool,
 }
 
 /// The tail of a build's output. Clones share it.
@@ -52,14 +70,45 @@ impl Log {
 impl<'a> Output<'a> {
     /// Starts with an empty log.
     pub fn new(sink: &'a dyn Sink) -> Output<'a> {
-        Output { sink, order: Mutex::default(), log: Log::default() }
+        let written = Written { silence: Silence::since(clock::now()), is_within_line: false };
+        Output { sink, order: Mutex::new(written), log: Log::default() }
     }
 
     /// Writes text without a prefix.
     pub(crate) fn text(&self, bytes: &[u8]) {
-        let _order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.order.lock().unwrap_or_else(PoisonError::into_inner);
         self.sink.send(bytes);
         append(&mut self.log.tail(), bytes);
+        if let Some(last) = bytes.last() {
+            *written = Written { silence: Silence::since(clock::now()), is_within_line: *last != b'\n' };
+        }
+    }
+
+    /// Runs `work`, and shows the client a sign of life while nothing else is written.
+    pub(crate) fn with_reminders<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (running, ended) = sync_channel::<()>(0);
+        std::thread::scope(|scope| {
+            let remind = move || {
+                while ended.recv_timeout(SILENCE_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    self.remind(clock::now());
+                }
+            };
+            if let Err(error) = os::thread::scoped(scope, "build-reminder", remind) {
+                log::warn!(error:% = error; "the build runs without signs of life");
+            }
+            let result = work();
+            drop(running);
+            result
+        })
+    }
+
+    /// The log does not get the reminder, which could split a secret so that it is not masked.
+    fn remind(&self, now: Instant) {
+        let mut written = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(reminder) = written.silence.reminder(now) else { return };
+        let start = if written.is_within_line { "\n" } else { "" };
+        self.sink.send_reminder(format!("{start}{}", prefixed(DETAIL, &reminder)).as_bytes());
+        written.is_within_line = false;
     }
 
     fn lines(&self, prefix: &str, text: &str) {
@@ -115,6 +164,27 @@ pub(crate) fn seconds(span: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[derive(Default)]
+    struct Client(Mutex<String>);
+
+    impl Sink for Client {
+        fn send(&self, text: &[u8]) {
+            self.0.lock().unwrap().push_str(str::from_utf8(text).unwrap());
+        }
+    }
+
+    #[test]
+    fn reminder_has_its_own_line_and_stays_out_of_the_log() {
+        let client = Client::default();
+        let output = Output::new(&client);
+        output.text(b"half of a sec");
+        output.remind(clock::now().after(Duration::from_secs(3_600)));
+        output.text(b"ret\n");
+        let sent = client.0.lock().unwrap().clone();
+        assert!(sent.starts_with("half of a sec\n       still working; ") && sent.ends_with(" s\nret\n"), "{sent}");
+        assert_eq!(output.log.text(), "half of a secret\n");
+    }
 
     #[test]
     fn full_log_starts_at_a_whole_line() {

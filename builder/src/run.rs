@@ -73,7 +73,9 @@ pub fn run<'a>(
     let Input { lock: _lock, revision, state, options, goal, current, phases } = input;
     let mut secrets = Secrets::default();
     current.iter().for_each(|release| secrets.add_release(release));
-    Pipeline { context, output, source, revision, state, options, current, phases, secrets, chosen: None }.run(&goal)
+    let pipeline =
+        Pipeline { context, output, source, revision, state, options, current, phases, secrets, chosen: None };
+    output.with_reminders(|| pipeline.run(&goal))
 }
 
 /// Stops the build jobs that an earlier process left running. Call it before the first build.

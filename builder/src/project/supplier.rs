@@ -42,6 +42,8 @@ impl Sink for Within<'_> {
     }
 
     fn send_failure(&self, _: &[u8]) {}
+
+    fn send_reminder(&self, _: &[u8]) {}
 }
 
 impl<'a> Receiver<'a> {

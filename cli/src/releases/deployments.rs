@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use api::controller::{self as endpoints, AbortDeployment, HowToDeploy, NewApp};
 use api::following::{DeploymentEvent, Following};
+use api::silence::Silence;
 use clap::{Args, Subcommand};
 use rpc::Client;
 use types::app::{App, Deployment, DeploymentStatus, Release, Strategy};
@@ -519,6 +520,7 @@ pub(crate) fn follow(controller: &Client, app: &App, deployment: Deployment) -> 
         app.name
     ));
     let mut following = Following::new(controller, deployment);
+    let mut silence = Silence::since(os::clock::now());
     while !following.ended() {
         let news = follower.read(|| match following.poll() {
             Err(error) if error.is_not_found() => {
@@ -527,7 +529,13 @@ pub(crate) fn follow(controller: &Client, app: &App, deployment: Deployment) -> 
             }
             polled => polled,
         });
-        news?.into_iter().for_each(tell);
+        for event in news? {
+            tell(event);
+            silence = Silence::since(os::clock::now());
+        }
+        if let Some(reminder) = silence.reminder(os::clock::now()) {
+            term::note(&format!("       {reminder}"));
+        }
     }
     Ok(following.deployment().clone())
 }

@@ -29,6 +29,7 @@ pub mod probes;
 pub mod receiver;
 pub mod releases;
 pub mod router;
+pub mod silence;
 pub mod sink_destination;
 pub mod upgrade;
 pub mod users;
