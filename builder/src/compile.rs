@@ -103,6 +103,7 @@ impl Pipeline<'_> {
             known_layers: known.iter().map(|(content, _)| content.clone()).collect(),
             deployed: self.deployed(current.as_ref(), env)?,
             limits: context.builder.options.limits,
+            known_notes: output.notes().known.clone(),
             is_preview: context.app.preview.is_some(),
             ..BuildRequest::default()
         };
@@ -122,6 +123,10 @@ impl Pipeline<'_> {
             match api::build::read_reply(&mut job).map_err(failed("read the build's reply"))? {
                 BuildReply::Built(built) => {
                     self.enter_after(&built.phases, "", "Publishing");
+                    // The job has printed the new ones.
+                    for note in &built.notes {
+                        output.record_note(note);
+                    }
                     let artifacts = vec![self.publish(&mut job, &built, &known, stack)?];
                     self.state.cache.iter_mut().for_each(|cache| cache.hosts.extend([job.host.clone()]));
                     let slug = Product {

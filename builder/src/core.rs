@@ -10,6 +10,7 @@ pub(crate) mod image_settings;
 pub(crate) mod layers;
 pub(crate) mod manifest;
 pub(crate) mod missing;
+pub(crate) mod notes;
 pub(crate) mod rails;
 pub(crate) mod release;
 pub(crate) mod rollout;

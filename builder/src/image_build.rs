@@ -62,9 +62,9 @@ impl Pipeline<'_> {
                 || self.context.app.meta.contains_key(META_IMPORTED),
             before,
         })?;
-        note.iter().for_each(|note| self.output.detail(&os::text::plain(note)));
+        note.iter().for_each(|note| self.output.note(&os::text::plain(note)));
         let above = if directory.is_empty() { Vec::new() } else { self.source.names("") };
-        unused_files::notes(&names, &above, method, env).iter().for_each(|note| self.output.detail(note));
+        unused_files::notes(&names, &above, method, env).iter().for_each(|note| self.output.note(note));
         self.chosen = Some((method, env.clone()));
         Ok(method)
     }
@@ -170,14 +170,14 @@ impl Pipeline<'_> {
         }
         let Some(text) = archive.text(&format!("{directory}Procfile"))? else { return Ok(heroku.commands.clone()) };
         if !heroku.commands.is_empty() {
-            self.output.detail("The Procfile is not used: heroku.yml has the process types");
+            self.output.note("The Procfile is not used: heroku.yml has the process types");
             return Ok(heroku.commands.clone());
         }
         let commands =
             types::procfile::parse(&text).map_err(|error| ApiError::new(Code::Procfile, error.to_string()))?;
         let names = Vec::from_iter(commands.keys().map(String::as_str)).join(", ");
         if !names.is_empty() {
-            self.output.detail(&format!(
+            self.output.note(&format!(
                 "The Procfile has the commands of {names}; to ignore it: slipway env set {NO_PROCFILE}=1"
             ));
         }

@@ -10,6 +10,7 @@ use os::clock;
 use stdx::Instant;
 use types::ApiError;
 
+use crate::core::notes::Notes;
 use crate::limits::LOG_BYTES_MAX;
 
 const DETAIL: &str = "      ";
@@ -41,6 +42,7 @@ pub struct Output<'a> {
     /// Orders the writes to the sink and the log. A slow client holds it, and does not block the readers of the log.
     order: Mutex<Written>,
     pub(crate) log: Log,
+    notes: Mutex<Notes>,
 }
 
 /// The end of the output that the client has.
@@ -71,7 +73,7 @@ impl<'a> Output<'a> {
     /// Starts with an empty log.
     pub fn new(sink: &'a dyn Sink) -> Output<'a> {
         let written = Written { silence: Silence::since(clock::now()), is_within_line: false };
-        Output { sink, order: Mutex::new(written), log: Log::default() }
+        Output { sink, order: Mutex::new(written), log: Log::default(), notes: Mutex::default() }
     }
 
     /// Writes text without a prefix.
@@ -123,6 +125,27 @@ impl<'a> Output<'a> {
     /// Writes indented lines under a step.
     pub fn detail(&self, text: &str) {
         self.lines(DETAIL, text);
+    }
+
+    pub(crate) fn notes(&self) -> MutexGuard<'_, Notes> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes a note, unless it applied to the last successful build too.
+    pub(crate) fn note(&self, text: &str) {
+        if self.record_note(text) {
+            self.detail(text);
+        }
+    }
+
+    /// Records a note, and returns whether it is new. A known one goes only to the log.
+    pub(crate) fn record_note(&self, text: &str) -> bool {
+        let is_new = self.notes().add(text);
+        if !is_new {
+            let _order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+            append(&mut self.log.tail(), prefixed(DETAIL, text).as_bytes());
+        }
+        is_new
     }
 
     /// Writes a warning.

@@ -12,7 +12,7 @@ use api::controller::{self as endpoints, Build, BuildStatus};
 use compose::client::{Deployment, Flags, Request, describe};
 use compose::{Project, Source as _};
 use types::app::{App, Map};
-use types::compose::{ComposeStatus, ENVIRONMENT, META_ENVIRONMENT, META_PROJECT, home_of};
+use types::compose::{ComposeChange, ComposeStatus, ENVIRONMENT, META_ENVIRONMENT, META_PROJECT, home_of};
 use types::stack::BUILDER;
 use types::{ApiError, Fault};
 
@@ -95,7 +95,7 @@ impl Pipeline<'_> {
         }
         build.merge = self.plan_merge(&mut files);
         let files = &files;
-        request.notes.iter().for_each(|note| output.detail(&os::text::plain(&format!("note: {note}"))));
+        request.notes.iter().for_each(|note| output.note(&os::text::plain(&format!("note: {note}"))));
         request.project.revision = commit_meta(build, self.revision.branch.as_deref());
         // A value that the file spells out is in the repository. One that it takes from the app's variables is masked already.
         let mut literals = BTreeSet::new();
@@ -255,7 +255,12 @@ fn apply(mut deployment: Deployment<'_, Receiver<'_>>) -> Result<Vec<ComposeStat
             .error(format!("app {} cannot be the own app of project {}", context.app.name, plan.project));
         return Err(error.hint(format!("use a new app; to build this one alone: slipway env set {BUILDER}=buildpacks")));
     }
-    describe(&deployment.shown(&plan)).iter().for_each(|line| output.detail(&os::text::plain(line)));
+    let mut shown = deployment.shown(&plan);
+    for ComposeChange { service, notes, reminders, .. } in &mut shown.services {
+        // A reminder is a warning, which every deployment prints.
+        notes.retain(|note| reminders.contains(note) || output.record_note(&format!("{service}: {note}")));
+    }
+    describe(&shown).iter().for_each(|line| output.detail(&os::text::plain(line)));
     deployment.apply(&plan)
 }
 

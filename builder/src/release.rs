@@ -30,10 +30,11 @@ impl Pipeline<'_> {
             self.output.warn(&warning);
         }
         let deployment = self.follow(&release, spec)?;
-        deployment.remarks().for_each(|note| self.output.detail(&spec.changes.adapt(note)));
         if deployment.status == DeploymentStatus::Complete {
+            deployment.remarks().for_each(|note| self.output.note(&spec.changes.adapt(note)));
             return Ok(release);
         }
+        deployment.remarks().for_each(|note| self.output.detail(&spec.changes.adapt(note)));
         let reason = deployment.error.as_deref().unwrap_or("it did not become healthy");
         if spec.web_port.is_none()
             && spec.changes.settings.main.ports.is_empty()

@@ -71,6 +71,9 @@ pub fn run<'a>(
     input: Input<'_>,
 ) -> BuildResult {
     let Input { lock: _lock, revision, state, options, goal, current, phases } = input;
+    if options.is_empty() {
+        output.notes().known.clone_from(&state.notes);
+    }
     let mut secrets = Secrets::default();
     current.iter().for_each(|release| secrets.add_release(release));
     let pipeline =
@@ -122,6 +125,9 @@ impl Pipeline<'_> {
             Goal::Image(release) => self.build_service(&mut build, release).map(|built| code = built).and(Ok(None)),
         });
         let outcome = outcome.map_err(|error| self.explain(error, &mut build, is_project));
+        if matches!(outcome, Ok(None)) {
+            self.state.notes.clone_from(&output.notes().current);
+        }
         if !matches!(outcome, Ok(Some(_))) {
             self.save(Outcome::NotDeployed);
         }
@@ -149,6 +155,9 @@ impl Pipeline<'_> {
     fn save(&mut self, outcome: Outcome) {
         let saved = self.context.builder.cache_saves.take(&self.context.app.id);
         self.state.cache = saved.or(self.state.cache.take());
+        if outcome == Outcome::Deployed {
+            self.state.notes.clone_from(&self.output.notes().current);
+        }
         if let Err(error) = self.source.save(&self.state, outcome) {
             self.output.warn(&format!("tags, pins and the cache were not saved: {error}"));
         }
@@ -219,6 +228,7 @@ impl Pipeline<'_> {
                     "Cache hit: v{} has the same files and settings; `slipway rebuild` builds anyway",
                     current.version
                 ));
+                output.notes().keep_known();
                 Product::of(current, &self.state.pins)
             }
             _ => self.produce(&build.id, env, manifest.as_ref(), generation)?,

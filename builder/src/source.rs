@@ -86,6 +86,8 @@ pub struct BuildState {
     pub steps: Vec<CachedStep>,
     /// The last tree that was built, unless the app changed during its build.
     pub built: Option<BuiltTree>,
+    /// The ids of the notes that applied to the last successful build.
+    pub notes: BTreeSet<String>,
 }
 
 /// The result of a build.

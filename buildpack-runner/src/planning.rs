@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use api::build::note_id;
 use stdx::IntoTree as _;
 use types::manifest::Manifest;
 use types::stack::{APP_DIR_SETTING, BuildRequest, Language, Layer, version_settings};
@@ -112,7 +113,7 @@ pub(crate) fn revise(
     if !around.plan.fits(&around.request.layers) {
         return Err(wants(&around.plan, around.plan.layers_build.clone()));
     }
-    report(&around.plan, output);
+    report(&around.plan, around.request, output);
     Ok(())
 }
 
@@ -160,7 +161,7 @@ pub(crate) fn suggest_version(failure: Failure, language: Language, around: &Sur
 }
 
 /// Print the versions that the layers really have.
-pub(crate) fn report(plan: &Plan, output: &mut Output<'_>) {
+pub(crate) fn report(plan: &Plan, request: &BuildRequest, output: &mut Output<'_>) {
     if plan.is_provisional {
         return;
     }
@@ -181,6 +182,8 @@ pub(crate) fn report(plan: &Plan, output: &mut Output<'_>) {
             ));
         }
     }
-    plan.notes.iter().for_each(|note| output.detail(note));
+    for note in plan.notes.iter().filter(|note| !request.known_notes.contains(&note_id(note))) {
+        output.detail(note);
+    }
     plan.warnings.iter().for_each(|warning| output.warn(warning));
 }

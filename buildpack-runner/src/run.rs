@@ -142,6 +142,7 @@ fn build(input: &mut dyn BufRead, output: &mut Output<'_>) -> Result<Done, Failu
         buildpacks: buildpacks.iter().map(|buildpack| buildpack.title.clone()).collect(),
         layers_run: plan.layers_run.clone(),
         runtimes: plan.runtimes().collect(),
+        notes: plan.notes.clone(),
         phases,
         total_millis,
         source_bytes,
@@ -185,7 +186,7 @@ fn unpack(
         return Err(planning::wants(&plan, if needs_git { plan.with_compilers() } else { plan.layers_build.clone() }));
     }
     output.release();
-    planning::report(&plan, output);
+    planning::report(&plan, request, output);
     app_files::normalize(build, &names, output)?;
     // Settings made for Heroku's apt buildpack name paths below this. A site must not have a link to everything.
     if build.join("Aptfile").is_file()

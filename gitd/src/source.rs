@@ -69,8 +69,8 @@ impl<'a> Commit<'a> {
     }
 
     pub(crate) fn state(&self) -> BuildState {
-        let Repository { pins, layers, cache, steps, built, .. } = self.workspace.record.clone();
-        BuildState { pins, layers, cache, steps, built }
+        let Repository { pins, layers, cache, steps, built, notes, .. } = self.workspace.record.clone();
+        BuildState { pins, layers, cache, steps, built, notes }
     }
 }
 
@@ -92,9 +92,9 @@ impl Source for Commit<'_> {
 
     /// The branch follows the current release on every read, so a deployment stands even if this fails.
     fn save(&mut self, state: &BuildState, outcome: Outcome) -> Result<(), ApiError> {
-        let BuildState { pins, layers, cache, steps, built } = state.clone();
+        let BuildState { pins, layers, cache, steps, built, notes } = state.clone();
         let record = &mut self.workspace.record;
-        *record = Repository { pins, layers, cache, steps, built, ..std::mem::take(record) };
+        *record = Repository { pins, layers, cache, steps, built, notes, ..std::mem::take(record) };
         match outcome {
             Outcome::Deployed => record.refs = std::mem::take(&mut self.refs),
             Outcome::NotDeployed if self.workspace.is_pruned => return Ok(()),

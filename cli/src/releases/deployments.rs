@@ -484,7 +484,10 @@ pub(crate) fn end(
         return Err(error.into());
     }
     if !options.is_step {
-        ended.warnings().filter(|_| options.no_wait).chain(ended.remarks()).flat_map(str::lines).for_each(term::note);
+        if options.no_wait {
+            ended.warnings().flat_map(str::lines).for_each(term::note);
+        }
+        new_remarks(controller, &ended).into_iter().flat_map(str::lines).for_each(term::note);
     }
     match ended.status {
         DeploymentStatus::Complete if types::compose::home_of(app).is_some() => {
@@ -511,6 +514,22 @@ pub(crate) fn end(
             Ok(())
         }
     }
+}
+
+/// The notes of a deployment that the one before it did not have. `deployments show` has them all.
+fn new_remarks<'a>(controller: &Client, deployment: &'a Deployment) -> Vec<&'a str> {
+    let mut remarks = Vec::from_iter(deployment.remarks());
+    if remarks.is_empty() {
+        return remarks;
+    }
+    let all = controller.call(&endpoints::DEPLOYMENTS, &[deployment.app.as_str()], &()).unwrap_or_default();
+    let is_previous = |other: &&Deployment| {
+        other.status == DeploymentStatus::Complete && Some(&other.new_release) == deployment.old_release.as_ref()
+    };
+    if let Some(previous) = all.iter().filter(|other| other.id != deployment.id).find(is_previous) {
+        remarks.retain(|remark| previous.remarks().all(|earlier| earlier != *remark));
+    }
+    remarks
 }
 
 pub(crate) fn follow(controller: &Client, app: &App, deployment: Deployment) -> Result<Deployment> {

@@ -20,6 +20,12 @@ pub fn read_reply(input: &mut dyn BufRead) -> io::Result<BuildReply> {
     Ok(serde_json::from_slice(&line)?)
 }
 
+/// A short identifier of a note in a build's output, by which the next build knows that the user has seen it.
+#[must_use]
+pub fn note_id(note: &str) -> String {
+    format!("{:016x}", stdx::hash(note.bytes()))
+}
+
 /// Write a chunk; an empty one ends the part.
 ///
 /// # Errors

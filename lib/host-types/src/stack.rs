@@ -336,6 +336,9 @@ pub struct BuildRequest {
     /// Names this build in messages, given to buildpacks as `REQUEST_ID`.
     #[serde(default)]
     pub build: String,
+    /// The id of each note that an earlier build has shown. The build does not print those.
+    #[serde(default, skip_serializing_if = "alloc::collections::BTreeSet::is_empty")]
+    pub known_notes: alloc::collections::BTreeSet<String>,
     /// The commit of each submodule, by path.
     #[serde(default)]
     pub submodules: Map,
@@ -463,6 +466,9 @@ pub struct Built {
     /// The runtimes that built it.
     #[serde(default)]
     pub runtimes: Vec<Runtime>,
+    /// The notes that apply to the app, including the known ones that were not printed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// The build's phases, in order. Their durations add up to `total_millis`.
     pub phases: Vec<BuildPhase>,
     /// Milliseconds from the first byte of input to this reply.

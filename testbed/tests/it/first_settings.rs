@@ -174,10 +174,11 @@ fn volumes(cluster: &Cluster) {
     let warning = user.ok("deploy database:1 -p 8080");
     assert_has(&warning, "the data of web in /data, /logs is NOT persistent");
     assert_has(&user.follow(&warning, "to attach a new volume", &[]), "the data of web in /logs is NOT persistent");
-    assert!(!user.follow(&warning, "to attach all", &[]).contains("NOT persistent"));
+    let attached = user.follow(&warning, "to attach all", &[]);
+    assert!(!attached.contains("NOT persistent"));
 
     let is_done = AtomicBool::new(false);
-    let note = std::thread::scope(|scope| {
+    let restarted = std::thread::scope(|scope| {
         scope.spawn(|| {
             for _ in (0..100_000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
                 assert_eq!(cluster.get("database").unwrap().status, 200, "requests wait while no job runs");
@@ -189,7 +190,8 @@ fn volumes(cluster: &Cluster) {
         succeeded(&restart, "restart")
     });
     assert_eq!(user.ok("exec web -- sh -c 'ls /data; wc -l < /data/starts'"), "lock\nstarts\n3\n");
-    user.follow(&note, "to let them overlap", &[]);
+    assert!(!restarted.contains("to let them overlap"), "the note is printed once: {restarted}");
+    user.follow(&attached, "to let them overlap", &[]);
     user.ok("restart");
     assert_has(&user.ok("exec web -- ls /data"), "overlap");
 }

@@ -133,6 +133,9 @@ pub struct Repository {
     pub steps: Vec<CachedStep>,
     /// The last build, if nothing about the app was changed while it ran.
     pub built: Option<BuiltTree>,
+    /// The ids of the notes that applied to the last successful build. The next one does not print them again.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub notes: BTreeSet<String>,
 }
 
 impl Repository {
