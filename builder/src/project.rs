@@ -12,7 +12,9 @@ use api::controller::{self as endpoints, Build, BuildStatus};
 use compose::client::{Deployment, Flags, Request, describe};
 use compose::{Project, Source as _};
 use types::app::{App, Map};
-use types::compose::{ComposeChange, ComposeStatus, ENVIRONMENT, META_ENVIRONMENT, META_PROJECT, home_of};
+use types::compose::{
+    ComposeAction, ComposeChange, ComposeStatus, ENVIRONMENT, META_ENVIRONMENT, META_PROJECT, home_of,
+};
 use types::stack::BUILDER;
 use types::{ApiError, Fault};
 
@@ -60,7 +62,11 @@ impl Pipeline<'_> {
     }
 
     /// Returns the lines that end the output.
-    pub(crate) fn deploy_project(&mut self, build: &mut Build, changes: &Changes) -> Result<Vec<String>, ApiError> {
+    pub(crate) fn deploy_project(
+        &mut self,
+        build: &mut Build,
+        changes: &Changes,
+    ) -> Result<(String, Vec<String>), ApiError> {
         let Pipeline { context, output, .. } = *self;
         let app = &context.app;
         if !changes.is_empty() {
@@ -129,6 +135,9 @@ impl Pipeline<'_> {
             seen: Vec::new().into(),
         };
         let outcome = apply(Deployment { supplier, name, project: &project, request });
+        let result =
+            if outcome.as_ref().is_ok_and(|applied| applied.has_changes) { "deployed" } else { "found up to date" };
+        let outcome = outcome.map(|applied| applied.services);
         let seed = app
             .preview
             .as_ref()
@@ -159,7 +168,7 @@ impl Pipeline<'_> {
             });
             build.setup_error = outcome.err();
         }
-        Ok(closing_lines(name, &services))
+        Ok((result.to_owned(), closing_lines(name, &services)))
     }
 
     fn seed(&mut self, service: &Context<'_>, line: &str) -> Result<(), String> {
@@ -246,7 +255,13 @@ fn preview_environments(
     Ok(all)
 }
 
-fn apply(mut deployment: Deployment<'_, Receiver<'_>>) -> Result<Vec<ComposeStatus>, ApiError> {
+/// A project after a push.
+struct Applied {
+    services: Vec<ComposeStatus>,
+    has_changes: bool,
+}
+
+fn apply(mut deployment: Deployment<'_, Receiver<'_>>) -> Result<Applied, ApiError> {
     let Receiver { context, controller, output, .. } = deployment.supplier;
     let services = controller.call(&endpoints::COMPOSE, &[deployment.name], &())?;
     let plan = deployment.plan(&services)?;
@@ -261,7 +276,13 @@ fn apply(mut deployment: Deployment<'_, Receiver<'_>>) -> Result<Vec<ComposeStat
         notes.retain(|note| reminders.contains(note) || output.record_note(&format!("{service}: {note}")));
     }
     describe(&shown).iter().for_each(|line| output.detail(&os::text::plain(line)));
-    deployment.apply(&plan)
+    let after = deployment.apply(&plan)?;
+    let is_planned =
+        plan.services.iter().any(|change| !matches!(change.action, ComposeAction::Unchanged | ComposeAction::Orphan));
+    // A build can give new code to a service that the plan leaves unchanged.
+    let is_replaced =
+        |new: &ComposeStatus| !services.iter().any(|old| old.app == new.app && old.version == new.version);
+    Ok(Applied { has_changes: is_planned || after.iter().any(is_replaced), services: after })
 }
 
 /// The addresses of the services, and the command that lists them.

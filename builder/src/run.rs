@@ -114,9 +114,9 @@ impl Pipeline<'_> {
         let outcome = self.record(&build).and_then(|_| match goal {
             Goal::Deploy(changes) if self.is_project()? => {
                 is_project = true;
-                let lines = self.deploy_project(&mut build, changes)?;
+                let summary = self.deploy_project(&mut build, changes)?;
                 self.save(Outcome::Deployed);
-                Ok(Some(("deployed".to_owned(), lines)))
+                Ok(Some(summary))
             }
             Goal::Deploy(changes) => {
                 let release = self.deploy(&mut build, changes)?;

@@ -494,9 +494,7 @@ pub(crate) fn end(
             term::note(&format!("saved the variables of {}", app.name));
             Ok(())
         }
-        DeploymentStatus::Complete
-            if release.artifacts.is_empty() && (options.is_step || !release.processes.is_empty()) =>
-        {
+        DeploymentStatus::Complete if release.artifacts.is_empty() => {
             term::note(&format!(
                 "{} v{} saved; its settings apply from the first deployment",
                 app.name, release.version

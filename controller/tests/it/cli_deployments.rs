@@ -115,3 +115,15 @@ fn settings_from_before_the_first_deployment_apply_to_it() {
     assert_eq!(cli.json("place")["web"]["priority"], "high");
     assert_eq!(router.get("early", "/ONLY").body, "web");
 }
+
+#[test]
+fn change_before_the_first_code_is_saved_and_not_called_deployed() {
+    let world = World::new();
+    world.app("new");
+    let cli = world.cli().app("new");
+    for change in ["env set A=1", "env unset A", "process set web memory=1G", "env set B=1"] {
+        let said = cli.ok(change);
+        assert!(said.contains("saved; its settings apply from the first deployment"), "{change}: {said}");
+        assert!(!said.contains("deployed"), "{change}: {said}");
+    }
+}
