@@ -131,7 +131,7 @@ impl Pipeline<'_> {
                 Err(_) => clock::pause(RETRY_INTERVAL),
             }
         }
-        Ok(following.deployment().clone())
+        Ok(following.without_shown_output())
     }
 
     /// The app's URLs, or the command that starts it. A failed lookup does not fail the build.

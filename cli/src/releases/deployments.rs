@@ -473,13 +473,14 @@ pub(crate) fn end(
     start: stdx::Instant,
 ) -> Result<()> {
     let (id, was_queued) = (short(&deployment).to_owned(), deployment.progress.queued);
-    let ended = match options.no_wait {
-        true => deployment,
-        false => follow(controller, app, deployment)?,
+    let following = match options.no_wait {
+        true => Following::new(controller, deployment),
+        false => print_progress(controller, app, deployment)?,
     };
     if context.format == Format::Json && !options.is_step {
-        term::json(&ended)?;
+        term::json(following.deployment())?;
     }
+    let ended = following.without_shown_output();
     if let Some(error) = failure(release, &ended) {
         return Err(error.into());
     }
@@ -531,6 +532,10 @@ fn new_remarks<'a>(controller: &Client, deployment: &'a Deployment) -> Vec<&'a s
 }
 
 pub(crate) fn follow(controller: &Client, app: &App, deployment: Deployment) -> Result<Deployment> {
+    Ok(print_progress(controller, app, deployment)?.without_shown_output())
+}
+
+fn print_progress(controller: &Client, app: &App, deployment: Deployment) -> Result<Following> {
     let follower = Follower::new(format!(
         "the deployment continues; `slipway deployments show {} --app {1}` shows it, and `slipway deployments abort --app {1}` aborts it",
         short(&deployment),
@@ -554,7 +559,7 @@ pub(crate) fn follow(controller: &Client, app: &App, deployment: Deployment) -> 
             term::note(&format!("       {reminder}"));
         }
     }
-    Ok(following.deployment().clone())
+    Ok(following)
 }
 
 fn tell(news: DeploymentEvent) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rpc::client::{CallError, Client, LineReader, Polled};
+use types::Fault;
 use types::app::{Deployment, DeploymentStatus};
 use types::rollout::{CommandState, Phase};
 
@@ -65,6 +66,19 @@ impl Following {
     #[must_use]
     pub fn deployment(&self) -> &Deployment {
         &self.now
+    }
+
+    /// The same for a client that has printed the events. The error of a release command then lacks the excerpt of its output.
+    #[must_use]
+    pub fn without_shown_output(&self) -> Deployment {
+        let mut deployment = self.now.clone();
+        if let Some(error) = &mut deployment.error
+            && self.lines > 0
+            && Fault::stamped(error) == Some(Fault::ReleaseCommandFailed)
+        {
+            error.truncate(error.find('\n').unwrap_or(error.len()));
+        }
+        deployment
     }
 
     /// Whether the deployment has ended and all its events were returned.

@@ -42,6 +42,7 @@ fn shared_release_command_runs_before_anything_serves() {
     for words in ["no such table", "the release command failed: exited with code 3", "still serves", "rejected"] {
         assert!(said.contains(words), "{words:?} is not in {said}");
     }
+    assert_eq!(said.matches("no such table").count(), 1, "{said}");
     assert!(cluster.get(&app.name).unwrap().body.contains("one"));
     // Nothing has moved, so the same commit is not "up-to-date".
     assert!(app.push().failed().contains("no such table"));
