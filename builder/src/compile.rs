@@ -11,15 +11,15 @@ use stdx::IntoTree as _;
 use types::app::{ArtifactKind, Map};
 use types::job::{PlatformAccess, Resources, VolumeMount};
 use types::stack::{
-    self, BuildPhase, BuildReply, BuildRequest, Built, CacheStart, Layer, LayerName, META_CONTENTS, META_DISTRIBUTION,
-    META_LAYERS, META_RUNTIMES, META_VERSION_SETTINGS,
+    self, BuildPhase, BuildReply, BuildRequest, Built, CacheStart, Layer, LayerName, META_COMMANDS, META_CONTENTS,
+    META_DISTRIBUTION, META_LAYERS, META_RUNTIMES, META_VERSION_SETTINGS,
 };
 use types::units::format_size;
 use types::{ApiError, ArtifactId, Code, Digest, VolumeName};
 
 use crate::context::Context;
 use crate::core::layers;
-use crate::core::release::{BINARY, Product, with_launcher};
+use crate::core::release::{BINARY, Product, shown_commands, with_launcher};
 use crate::error::failed;
 use crate::job::AttachedJob;
 use crate::limits::ATTEMPTS_MAX;
@@ -266,6 +266,7 @@ impl Pipeline<'_> {
             (META_DISTRIBUTION, stack.distribution.as_str().to_owned()),
             (META_CONTENTS, contents.join(",")),
             (META_VERSION_SETTINGS, "read".to_owned()),
+            (META_COMMANDS, shown_commands(&built.process_types, &self.secrets)),
         ];
         self.context.artifact(
             ArtifactKind::Slug,

@@ -14,6 +14,7 @@ use types::{ApiError, AppName, ArtifactId, Code, Fault, ProcessType, ServiceName
 
 use super::changes::{Base, Changes};
 use super::checks;
+use super::secrets::Secrets;
 
 /// The path of the `slipway` binary inside jobs.
 pub const BINARY: &str = "/usr/local/bin/slipway";
@@ -26,6 +27,10 @@ pub(crate) const START_TIMEOUT: &str = "SLIPWAY_START_TIMEOUT";
 
 /// The default `PORT` of web processes.
 const WEB_PORT: u16 = 8080;
+
+/// The limits of the commands that a slug records for display. The controller limits the size of metadata.
+const SHOWN_COMMAND_CHARS_MAX: usize = 1_000;
+const SHOWN_COMMANDS_BYTES_MAX: usize = 8 * 1024;
 
 /// A slug or an image, with its process types.
 #[derive(Default)]
@@ -62,6 +67,18 @@ impl Product {
 /// A process type of a slug, with the command that starts it.
 pub(crate) fn with_launcher(kind: String) -> (String, Vec<String>) {
     (kind.clone(), vec![BINARY.to_owned(), "start".to_owned(), kind])
+}
+
+/// The value of a slug's [`types::stack::META_COMMANDS`]. Everyone who can read the app can read it.
+pub(crate) fn shown_commands(commands: &Map, secrets: &Secrets) -> String {
+    let mut text = String::new();
+    for (kind, command) in commands {
+        let line = format!("{kind}: {}\n", os::text::printable(&secrets.mask(command), SHOWN_COMMAND_CHARS_MAX));
+        if text.len() + line.len() <= SHOWN_COMMANDS_BYTES_MAX {
+            text.push_str(&line);
+        }
+    }
+    text
 }
 
 /// The settings that a build contributes to its release.

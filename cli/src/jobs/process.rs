@@ -8,7 +8,7 @@ use rpc::Client;
 use stdx::IntoTree as _;
 use types::app::Priority;
 use types::app::{App, ArtifactKind, ProcessSpec};
-use types::process::{Overrides, quoted};
+use types::process::Overrides;
 use types::{ApiError, Fault, ProcessType};
 
 use super::port::{self, PortChange, PortFlags};
@@ -211,25 +211,25 @@ fn remove(new: &mut NewRelease, kind: &ProcessType) -> Result<(), ApiError> {
 fn list(context: &Context, controller: &Client, app: &App) -> Result<()> {
     let release = context.configured(controller, app)?;
     let artifact = release.artifacts.first().map(|id| controller.call(&endpoints::ARTIFACT, &[id.as_str()], &()));
-    let image = artifact.transpose()?.and_then(|artifact| artifact.image);
+    let artifact = artifact.transpose()?;
+    let image = artifact.as_ref().and_then(|artifact| artifact.image.as_ref());
     let has_init = |spec: &ProcessSpec| match release.artifacts.is_empty() {
         true => spec.init,
         false => Some(image.is_none() || spec.init != Some(false)),
     };
     if context.format == Format::Json {
-        let shown = |spec: &ProcessSpec| {
-            let command = spec.command_line(image.as_ref());
-            serde_json::json!({ "command": command, "overrides": spec.overrides, "init": has_init(spec) })
+        let shown = |kind: &ProcessType, spec: &ProcessSpec| {
+            serde_json::json!({
+                "command": spec.command_line(image),
+                "command_line": release.shown_command(kind, artifact.as_ref()),
+                "overrides": spec.overrides,
+                "init": has_init(spec),
+            })
         };
-        return term::json(&release.processes.iter().map(|(kind, spec)| (kind, shown(spec))).into_map());
+        return term::json(&release.processes.iter().map(|(kind, spec)| (kind, shown(kind, spec))).into_map());
     }
     let row = |(kind, spec): (&ProcessType, &ProcessSpec)| {
-        let line = spec.command_line(image.as_ref());
-        let command = match line.as_slice() {
-            [] => "default".to_owned(),
-            [_, verb, name] if image.is_none() && verb == "start" && name == kind.as_str() => "default".to_owned(),
-            line => quoted(line),
-        };
+        let command = release.shown_command(kind, artifact.as_ref()).unwrap_or_else(|| "default".to_owned());
         let init = has_init(spec).map_or("default", |has_init| if has_init { "yes" } else { "no" });
         vec![kind.to_string(), init.to_owned(), command]
     };

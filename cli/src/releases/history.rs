@@ -48,11 +48,19 @@ pub(crate) fn show(context: &Context, wanted: Option<&str>) -> Result<()> {
     let by = if release.created_by.is_empty() { String::new() } else { format!(" by {}", release.created_by) };
     line("Made", &format!("{} ago{by}", term::age_of(release.created_at.as_deref())));
     line("What", &release.description);
+    let mut artifacts = Vec::new();
     for id in &release.artifacts {
-        line("Runs", &described(&controller.call(&endpoints::ARTIFACT, &[id.as_str()], &())?));
+        let artifact = controller.call(&endpoints::ARTIFACT, &[id.as_str()], &())?;
+        line("Runs", &described(&artifact));
+        artifacts.push(artifact);
     }
     let words = |names: Vec<&str>| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
     line("Types", &words(release.processes.keys().map(types::ProcessType::as_str).collect()));
+    for kind in release.processes.keys() {
+        if let Some(command) = release.shown_command(kind, artifacts.first()) {
+            line("Command", &format!("{kind}: {command}"));
+        }
+    }
     line("Variables", &words(release.env.keys().map(String::as_str).collect()));
     for (name, value) in &release.meta {
         line("Meta", &format!("{name}={value}"));

@@ -85,6 +85,9 @@ pub const PACKAGES: &str = "SLIPWAY_PACKAGES";
 /// The config variable with logins for private git servers, each as `USER:TOKEN@HOST`.
 pub const GIT_LOGINS: &str = "SLIPWAY_GIT_LOGINS";
 
+/// The metadata key of a slug with the commands of its process types, in the form of a Procfile. It is only for display.
+pub const META_COMMANDS: &str = "slug.commands";
+
 /// The config variable with the repository's URL, from which the relative URLs of submodules start.
 pub const GIT_ORIGIN: &str = "SLIPWAY_GIT_ORIGIN";
 

@@ -7,8 +7,9 @@ use alloc::vec::Vec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::app::{Image, ProcessSpec};
+use crate::app::{Artifact, Image, ProcessSpec, Release};
 use crate::id::ProcessType;
+use crate::stack::{META_COMMANDS, START_COMMAND};
 
 /// The maximum length of a volume's name within its app.
 const VOLUME_NAME_BYTES_MAX: usize = 40;
@@ -31,6 +32,34 @@ impl Overrides {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Overrides::default()
+    }
+}
+
+impl Release {
+    /// The command of a process type as a user would write it, given the release's first artifact. For a slug, that is the line of
+    /// the Procfile or of the buildpack. `None` if it is not known.
+    #[must_use]
+    pub fn shown_command(&self, kind: &ProcessType, artifact: Option<&Artifact>) -> Option<String> {
+        let spec = self.processes.get(kind)?;
+        let image = artifact.and_then(|artifact| artifact.image.as_ref());
+        let line = spec.command_line(image);
+        let is_launcher = match line.as_slice() {
+            [] => true,
+            [_, verb, name] => image.is_none() && verb == "start" && name == kind.as_str(),
+            _ => false,
+        };
+        if !is_launcher {
+            return Some(quoted(&line));
+        }
+        let setting = spec.env.get(START_COMMAND).or(self.env.get(START_COMMAND)).map(String::as_str);
+        match setting {
+            _ if kind.as_str() != "web" || image.is_some() => {}
+            Some(crate::secret::HIDDEN) => return Some(format!("${START_COMMAND}")),
+            Some(command) if !command.trim().is_empty() => return Some(command.into()),
+            _ => {}
+        }
+        let mut commands = artifact?.meta.get(META_COMMANDS)?.lines().filter_map(|line| line.split_once(": "));
+        commands.find(|(name, _)| *name == kind.as_str()).map(|(_, command)| command.into())
     }
 }
 
