@@ -181,6 +181,7 @@ impl Pipeline<'_> {
                 "The Procfile has the commands of {names}; to ignore it: slipway env set {NO_PROCFILE}=1"
             ));
         }
+        types::procfile::misnamed(&commands).iter().for_each(|warning| self.output.warn(warning));
         Ok(commands.into_iter().map(|(kind, line)| (kind, Some(line))).into_map())
     }
 

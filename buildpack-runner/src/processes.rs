@@ -65,9 +65,7 @@ pub(crate) fn discover(
         output.detail(&format!("web: {command}\n  from {source}; override it with a Procfile or {START_COMMAND}"));
     }
     types.extend(declared.clone());
-    if let Some(name) = types.keys().find(|name| name.eq_ignore_ascii_case("web") && !types.contains_key("web")) {
-        output.warn(&format!("the process type {name} gets no requests: it must be called web"));
-    }
+    types::procfile::misnamed(&declared).iter().for_each(|warning| output.warn(warning));
     if types.keys().all(|name| name == "release" && !types::stack::may_lack_web(env)) {
         let what = match declared.is_empty() {
             true => "there is no Procfile, and the buildpack has no default command",

@@ -2,7 +2,9 @@
 
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 
 use crate::ProcessType;
@@ -72,4 +74,58 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>, ProcfileError> {
         }
     }
     Ok(commands)
+}
+
+/// Warnings for the process types whose names only resemble `web` or `release`, which have a special meaning.
+#[must_use]
+pub fn misnamed(commands: &BTreeMap<String, String>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for name in commands.keys() {
+        let lower = name.to_ascii_lowercase();
+        if commands.contains_key(&lower) && lower != *name {
+            continue;
+        }
+        if lower != *name && (lower == "web" || lower.ends_with("-web")) && !name.ends_with("-web") {
+            warnings.push(format!("the process type {name} gets no requests: it must be called {lower}"));
+        } else if !commands.contains_key("release") && resembles_release(&lower) {
+            warnings
+                .push(format!("the process type {name} does not run before a deployment: it must be called release"));
+        }
+    }
+    warnings
+}
+
+fn rest(bytes: &[u8], skipped: usize) -> &[u8] {
+    bytes.get(skipped..).unwrap_or_default()
+}
+
+/// Whether a name is `release` with at most one letter added, left out, replaced, or swapped with the next.
+fn resembles_release(name: &str) -> bool {
+    let same = name.bytes().zip("release".bytes()).take_while(|(one, other)| one == other).count();
+    let (typed, meant) = (&name.as_bytes()[same..], &b"release"[same..]);
+    let is_swapped = matches!((typed, meant), ([a, b, ..], [c, d, ..]) if a == d && b == c);
+    [(1, 0), (0, 1), (1, 1)].into_iter().any(|(one, other)| rest(typed, one) == rest(meant, other))
+        || (is_swapped && rest(typed, 2) == rest(meant, 2))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warnings(names: &str) -> Vec<String> {
+        misnamed(&names.split(' ').map(|name| (name.to_owned(), String::new())).collect())
+    }
+
+    #[test]
+    fn name_that_resembles_a_special_one_gets_a_warning() {
+        for name in ["Release", "RELEASE", "relase", "realease", "releases", "relaese", "relezse"] {
+            assert!(warnings(name)[0].ends_with("it must be called release"), "{name}");
+        }
+        assert!(warnings("Web")[0].ends_with("called web") && warnings("admin-WEB")[0].ends_with("called admin-web"));
+        for names in
+            ["web release worker", "release Release releases", "web Web", "Worker Admin-web relay reload r migrate"]
+        {
+            assert_eq!(warnings(names), [""; 0], "{names}");
+        }
+    }
 }
