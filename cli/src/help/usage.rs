@@ -70,7 +70,19 @@ fn explain(root: &Command, words: &[String], error: &clap::Error) -> ApiError {
             error.kind() == ErrorKind::MissingRequiredArgument && words.iter().any(|word| word == "deploy");
         is_bare_deploy.then_some("`slipway deploy .` deploys this directory")
     });
+    let usage = without_defaults(root, usage);
     invalid(join(problem, " ")).hint(join(&format!("{}\n{usage}", advice.unwrap_or_default()), "\n"))
+}
+
+/// clap writes an option that a variable has set into the usage line, as if the command required it.
+fn without_defaults(root: &Command, usage: &str) -> String {
+    let mut usage = usage.to_owned();
+    for option in root.get_arguments().filter(|option| option.get_env().is_some()) {
+        if let (Some(long), Some([value])) = (option.get_long(), option.get_value_names()) {
+            usage = usage.replace(&format!(" --{long} <{value}>"), "");
+        }
+    }
+    usage
 }
 
 /// Suggest a command that help lists. clap's own suggestions include hidden ones.

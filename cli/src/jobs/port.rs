@@ -14,6 +14,7 @@ use types::{ApiError, Fault, ProcessType};
 use crate::releases::deployments::DeployOptions;
 use crate::releases::release;
 use crate::support::context::Context;
+use crate::support::failure::invalid;
 use crate::support::term::{self, Format};
 
 #[derive(Debug, Args)]
@@ -53,13 +54,13 @@ enum Verb {
 #[derive(Debug, Default, PartialEq, Args)]
 pub(super) struct PortFlags {
     /// The port's health check: tcp, http:/PATH, or exec:COMMAND to run inside the job; default removes it
-    #[arg(long, value_name = "CHECK", requires = "port")]
+    #[arg(long, value_name = "CHECK")]
     check: Option<String>,
     /// Time that a new job has to pass that check for the first time: 5m. Default: 60s
-    #[arg(long, value_name = "TIME", value_parser = types::units::millis, requires = "port")]
+    #[arg(long, value_name = "TIME", value_parser = types::units::millis)]
     start_timeout: Option<u64>,
     /// Publish the port on this host port (1024 or above) of each host that runs such a job
-    #[arg(long, value_name = "PORT", requires = "port")]
+    #[arg(long, value_name = "PORT")]
     host_port: Option<u16>,
     /// Make it the first port, which receives requests; other ports stay
     #[arg(long, requires = "port")]
@@ -120,6 +121,26 @@ impl<'a> PortChange<'a> {
             ));
         }
     }
+}
+
+/// The port that flags without `--port` mean: the only one that a process type has, or that its jobs were found to listen on.
+pub(super) fn only_port(context: &Context, controller: &rpc::Client, app: &App, kind: &ProcessType) -> Result<u16> {
+    let release = context.coming(controller, app)?;
+    let process = release.as_ref().and_then(|release| release.processes.get(kind));
+    let mut ports = process.iter().flat_map(|process| &process.ports).map(|port| port.port).into_set();
+    if ports.is_empty() {
+        let jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &())?;
+        ports.extend(jobs.iter().filter(|job| job.process_type == *kind).filter_map(|job| job.chosen_port));
+    }
+    let error = match Vec::from_iter(ports).as_slice() {
+        [port] => return Ok(*port),
+        [] => invalid(format!("{kind} has no port yet")).hint("name it with --port; a buildpack's web has 8080"),
+        several => {
+            let list = Vec::from_iter(several.iter().map(u16::to_string)).join(", ");
+            invalid(format!("{kind} has the ports {list}")).hint("choose one with --port")
+        }
+    };
+    Err(error.into())
 }
 
 pub(super) fn remove(ports: &mut Vec<Port>, number: u16) -> Result<(), ApiError> {

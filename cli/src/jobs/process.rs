@@ -63,7 +63,7 @@ struct Set {
     /// settings (drain=60s signal=INT grace=20s); the value `default` resets one
     #[arg(value_name = "NAME=VALUE")]
     pairs: Vec<String>,
-    /// Add or change a port. The first port is the service's, and jobs get it in PORT
+    /// Add or change a port. The first port is the service's, and jobs get it in PORT. Default: the only one
     #[arg(long)]
     port: Option<u16>,
     #[command(flatten)]
@@ -144,10 +144,14 @@ pub(crate) fn process(context: &Context, args: Processes) -> Result<()> {
 fn set(context: &Context, controller: &Client, app: &App, args: &Set) -> Result<()> {
     let Set { kind, pairs, options, .. } = args;
     limit::apply_all(&mut ProcessSpec::default(), pairs)?;
-    let port = args.port.map(|number| PortChange::new(number, &args.port_flags)).transpose()?;
+    let number = match args.port {
+        None if args.port_flags != PortFlags::default() => Some(port::only_port(context, controller, app, kind)?),
+        number => number,
+    };
+    let port = number.map(|number| PortChange::new(number, &args.port_flags)).transpose()?;
     let tags = place::parse(&args.tags)?;
     let mut said = pairs.clone();
-    said.extend(args.port.map(|number| format!("port {number}")));
+    said.extend(number.map(|number| format!("port {number}")));
     said.extend(args.remove_port.map(|number| format!("without port {number}")));
     said.extend(args.tags.iter().map(|tag| format!("tag {tag}")));
     said.extend(args.priority.map(|priority| format!("priority {priority}")));

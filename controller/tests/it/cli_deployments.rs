@@ -127,3 +127,20 @@ fn change_before_the_first_code_is_saved_and_not_called_deployed() {
         assert!(!said.contains("deployed"), "{change}: {said}");
     }
 }
+
+#[test]
+fn flags_of_a_port_mean_the_only_one() {
+    let world = World::new();
+    world.serving_app("blog", &[]);
+    let cli = world.cli().app("blog");
+    cli.ok("process set web --check http:/up --start-timeout 2m");
+    let port = &cli.json("process list ports")["web"][0];
+    assert_eq!((&port["port"], &port["check"]["start_timeout_ms"]), (&json!(8080), &json!(120_000)));
+    has(&cli.ok("process list ports"), &["http:/up"]);
+    cli.ok("process set web --port 9090");
+    has(&cli.fails("process set web --check tcp"), &["web has the ports 8080, 9090", "--port"]);
+    has(&cli.fails("process set worker --check tcp"), &["worker has no port yet", "--port"]);
+    // The cluster is chosen by a variable here, which is no part of the command's usage.
+    let usage = cli.fails("process set web --primary");
+    assert!(usage.contains("Usage: ") && !usage.contains("--config") && !usage.contains("--app"), "{usage}");
+}
