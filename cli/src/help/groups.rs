@@ -21,7 +21,7 @@ const GROUPS: [(&str, &str); 9] = [
 ];
 
 /// The commands of daily use, which are all that the top-level help names.
-const DAILY: &str = "create apps info open env delete deploy project previews releases rollback restart ps log scale run exec \
+const DAILY: &str = "create apps info open env delete deploy project previews releases rollback restart ps log scale run exec top metrics \
                      route resource pg volume dashboard login status doctor backups init help commands";
 
 /// The position of a command in help and docs; `None` for one that is in no group.

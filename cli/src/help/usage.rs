@@ -11,6 +11,16 @@ use crate::help::{docs, groups};
 use crate::support::failure::invalid;
 use crate::support::nearest::nearest;
 
+/// Words that people try as commands, with the command that they mean. The nearest spelling would be another one.
+const MEANINGS: [(&[&str], &str); 6] = [
+    (&["ls", "list"], "apps"),
+    (&["rm", "del", "remove"], "delete"),
+    (&["new", "add"], "create"),
+    (&["push", "up"], "deploy ."),
+    (&["stats"], "metrics"),
+    (&["vars", "variables"], "env"),
+];
+
 /// A command line that needs no error message.
 #[derive(Debug)]
 pub enum Parsed {
@@ -103,7 +113,17 @@ fn unknown_command(root: &Command, words: &[String], typed: &str) -> ApiError {
     }
     let names = Vec::from_iter(docs::visible(parent).map(Command::get_name));
     let starts_alike = names.iter().copied().find(|name| typed.len() >= 3 && name.starts_with(typed));
-    let hint = match nearest(typed, names.iter().copied()).or(starts_alike) {
+    // The value may be a secret, so it is not repeated.
+    if let Some((name, _)) = typed.split_once('=') {
+        let error = invalid(format!("`{path}` needs a command before {name}=..."));
+        return match (is_top, names.contains(&"set")) {
+            (true, _) => error.hint(format!("did you mean `slipway env set {name}=...`?")),
+            (false, true) => error.hint(format!("did you mean `{path} set {name}=...`?")),
+            (false, false) => error.hint(format!("`{path}` has the commands {}", names.join(", "))),
+        };
+    }
+    let meant = MEANINGS.iter().find(|(words, _)| is_top && words.contains(&typed)).map(|(_, meant)| *meant);
+    let hint = match meant.or_else(|| nearest(typed, names.iter().copied())).or(starts_alike) {
         Some(name) => format!("did you mean `{path} {name}`?"),
         None if is_top => "`slipway commands` lists all commands".to_owned(),
         None => format!("`{path}` has the commands {}", names.join(", ")),

@@ -65,6 +65,22 @@ fn hidden_commands_are_never_suggested() {
 }
 
 #[test]
+fn guess_follows_the_meaning_and_repeats_no_value() {
+    let root = command();
+    for (typed, meant) in [
+        ("ls", "apps"),
+        ("rm blog", "delete"),
+        ("env FOO=swordfish", "env set FOO=..."),
+        ("FOO=swordfish", "env set FOO=..."),
+        ("--app blog meta team=swordfish", "meta set team=..."),
+    ] {
+        let error = parse(&root, typed).unwrap_err();
+        assert_eq!(error.advice(), format!("did you mean `slipway {meant}`?"));
+        assert!(!error.message.contains("swordfish"), "{error}");
+    }
+}
+
+#[test]
 fn help_is_short_and_has_every_command_in_a_group() {
     let help = command().render_help().to_string();
     assert!(help.lines().count() <= 40, "{help}");
@@ -73,8 +89,9 @@ fn help_is_short_and_has_every_command_in_a_group() {
         let name = shown.get_name();
         assert!(listing.contains(&format!("\n  {name} ")), "add {name} to a group in cli/src/help/groups.rs");
     }
+    assert!(help.contains(" top metrics"), "{help}");
     let daily = help.split_once("Commands:").unwrap().1.split_once("Options:").unwrap().0.split_whitespace();
-    assert!((20..=30).contains(&daily.filter(|word| word.starts_with(char::is_lowercase)).count()), "{help}");
+    assert!((20..=32).contains(&daily.filter(|word| word.starts_with(char::is_lowercase)).count()), "{help}");
 }
 
 #[test]
