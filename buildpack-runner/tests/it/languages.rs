@@ -49,7 +49,19 @@ fn root_java_is_built_by_maven_or_by_its_wrapper() {
     assert_eq!(bench.command(&built, &[told]).0, "jdbc:postgresql://db/app?user=me&password=word& me\n");
     let own =
         "DATABASE_URL=mysql://me:word@leader.a.internal:3306/app; . .profile.d/*java.sh; echo $SPRING_DATASOURCE_URL";
-    assert!(bench.command(&built, &[own]).0.ends_with("3306/app?user=me&password=word&useInformationSchema=false\n"));
+    assert!(bench.command(&built, &[own]).0.ends_with("3306/app?useInformationSchema=false\n"));
+    let derived = |variables: &str, names: &str| {
+        bench.command(&built, &[&format!("export {variables}; . .profile.d/*java.sh; echo \"{names}\"")]).0
+    };
+    let spring = "$SPRING_DATASOURCE_URL $SPRING_DATASOURCE_USERNAME $SPRING_DATASOURCE_PASSWORD";
+    assert_eq!(derived("DATABASE_URL=postgres://me:word@db/app", spring), "jdbc:postgresql://db/app me word\n");
+    assert_eq!(
+        derived("DATABASE_URL='postgres://m%40e:w*%2F%25d@db/app?sslmode=require'", spring),
+        "jdbc:postgresql://db/app?sslmode=require m@e w*/%d\n"
+    );
+    let redis = "$SPRING_DATA_REDIS_URL $SPRING_REDIS_URL";
+    assert_eq!(derived("REDIS_URL=redis://:word@cache", redis), "redis://:word@cache redis://:word@cache\n");
+    assert_eq!(derived("REDIS_URL=redis://:word@cache SPRING_DATA_REDIS_HOST=own", redis), " \n");
 }
 
 #[test]
