@@ -126,3 +126,26 @@ fn root_php_is_served_with_the_rules_of_either_server() {
             .for_each(|path| drop(answers(&site, path, "", 403, &[])));
     }
 }
+
+#[test]
+fn root_frozen_bundler_accepts_a_gemfile_with_a_ruby_line() {
+    if !testkit::root::granted("root_frozen_bundler_accepts_a_gemfile_with_a_ruby_line") {
+        return;
+    }
+    let lock = "PATH\n  remote: own\n  specs:\n    own (1.0)\n\nGEM\n  specs:\n\nPLATFORMS\n  aarch64-linux\n  ruby\n  x86_64-linux\n\n\
+                DEPENDENCIES\n  own!\n\nRUBY VERSION\n   ruby 3.4.1p0\n";
+    let bench = Bench::new();
+    for (variable, end) in [("BUNDLE_DEPLOYMENT", "\nBUNDLED WITH\n   2.6.9\n"), ("BUNDLE_FROZEN", "")] {
+        let lock = format!("{lock}{end}");
+        let files = [
+            ("Gemfile", "ruby '~> 3.4'\ngem 'own', path: 'own'\n"),
+            ("Gemfile.lock", lock.as_str()),
+            ("own/own.gemspec", "Gem::Specification.new('own', '1.0') { |s| s.summary = s.author = 'a' }\n"),
+            ("own/lib/own.rb", "puts 'loaded'\n"),
+            ("Procfile", "worker: sleep 1\n"),
+        ];
+        let built = bench.build(app(&files).path(), &request(&[(variable, "1")]));
+        let (said, _) = bench.command(&built, &[&format!("{variable}=1 bundle exec ruby -e 'require \"own\"'")]);
+        assert_eq!(said, "loaded\n");
+    }
+}
