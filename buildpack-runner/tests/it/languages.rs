@@ -149,3 +149,16 @@ fn root_frozen_bundler_accepts_a_gemfile_with_a_ruby_line() {
         assert_eq!(said, "loaded\n");
     }
 }
+
+#[test]
+fn root_go_gets_its_build_variables() {
+    if !testkit::root::granted("root_go_gets_its_build_variables") {
+        return;
+    }
+    let main = "package main\n\n// int answer(void) { return ANSWER; }\nimport \"C\"\nimport (\"fmt\"; \"encoding/json/v2\")\n\n\
+                func main() { text, _ := json.Marshal(int(C.answer())); fmt.Println(string(text)) }\n";
+    let files = [("go.mod", "module a\ngo 1.25\n"), ("main.go", main)];
+    let bench = Bench::new();
+    let built = bench.build(app(&files).path(), &request(&[("GOEXPERIMENT", "jsonv2"), ("CGO_CFLAGS", "-DANSWER=42")]));
+    assert_eq!(bench.command(&built, &["bin/a"]).0, "42\n");
+}

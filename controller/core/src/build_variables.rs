@@ -24,12 +24,21 @@ const BUNDLED_PREFIXES: [&str; 11] = [
 ];
 
 /// The variables that hold the commands, the buildpacks and the options of a build.
-const INSTRUCTIONS: [&str; 18] = [
+const INSTRUCTIONS: [&str; 27] = [
     "BUILDPACK_URL",
     "BUNDLE_WITHOUT",
+    "CGO_CFLAGS",
+    "CGO_CPPFLAGS",
+    "CGO_CXXFLAGS",
     "CGO_ENABLED",
+    "CGO_LDFLAGS",
     "DISABLE_COLLECTSTATIC",
+    "GOAMD64",
+    "GOARM64",
+    "GOEXPERIMENT",
+    "GOFIPS140",
     "GOFLAGS",
+    "GOWORK",
     "GO_INSTALL_PACKAGE_SPEC",
     "GO_LINKER_SYMBOL",
     "GO_LINKER_VALUE",
