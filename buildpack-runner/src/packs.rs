@@ -33,7 +33,7 @@ pub(crate) fn unpack(pack: Pack, into: &Path) -> io::Result<()> {
         Pack::Rust => pack!("rust"),
         Pack::Ruby => pack!("ruby", "databases.sh"),
         Pack::Java => pack!("java", "Trust.java"),
-        Pack::Php => pack!("php", "serve", "laravel.sh"),
+        Pack::Php => pack!("php", "serve", "laravel.sh", "databases.php"),
         Pack::Nodejs => pack!("nodejs", "version.js", "prune.js"),
         Pack::Deno => pack!("deno"),
         Pack::Static => pack!("static"),

@@ -106,6 +106,7 @@ fn root_php_is_served_with_the_rules_of_either_server() {
         return;
     }
     let bench = Bench::new();
+    let database = format!("{:\0<512}", "SQLite format 3");
     for web in ["web: vendor/bin/heroku-php-apache2", "web: heroku-php-nginx -C rules.conf ."] {
         let rules = [
             (".htaccess", "FallbackResource /index.php"),
@@ -117,6 +118,13 @@ fn root_php_is_served_with_the_rules_of_either_server() {
             ("Procfile", web),
             rules[0],
             rules[1],
+            ("db/app.db", "rows"),
+            ("db/app.db-wal", "rows"),
+            ("Shop.SQLITE3", "rows"),
+            ("dump.sql.gz", "rows"),
+            ("data/my store (1)", &database),
+            ("data/my store (1)-journal", "rows"),
+            ("db.js", "script"),
         ];
         let built = bench.build(app(&files).path(), &request(&[]));
         let site = bench.start(&built);
@@ -124,6 +132,13 @@ fn root_php_is_served_with_the_rules_of_either_server() {
         ["/.env", "/Procfile", "/vendor/bin/heroku-php-nginx"]
             .iter()
             .for_each(|path| drop(answers(&site, path, "", 403, &[])));
+        let databases = "/db/app.db /db/app.db?a /db//app.%64b /db/app.db-wal /Shop.SQLITE3 /dump.sql.gz /data/my%20store%20(1) \
+                         /data/my%20store%20(1)-journal";
+        for path in databases.split_whitespace() {
+            answers(&site, path, "", 403, &[]);
+        }
+        answers(&site, "/db.js", "", 200, &["script"]);
+        answers(&site, "/export/report.sql", "", 200, &["at /export/report.sql"]);
     }
 }
 

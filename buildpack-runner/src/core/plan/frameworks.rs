@@ -50,6 +50,20 @@ fn committed(project: &Project<'_>, files: &[&str], name: &str) -> Option<String
     value.filter(|value| !value.is_empty())
 }
 
+/// The server that a file configures, as in the name of its start command.
+fn server_of(path: &str) -> Option<&'static str> {
+    let path = path.to_ascii_lowercase();
+    let is_configuration =
+        [".conf", ".conf.erb", ".conf.template", ".conf.sigil"].iter().any(|end| path.ends_with(end));
+    if !is_configuration || path.split('/').count() > 4 || path.contains("vendor/") || path.contains("node_modules/") {
+        return None;
+    }
+    if path.contains("nginx") {
+        return Some("nginx");
+    }
+    if path.contains("apache") || path.contains("httpd") { Some("apache2") } else { None }
+}
+
 impl Plan {
     pub(super) fn configure_frameworks(&mut self, project: &Project<'_>, context: &Context<'_>, named: &[Pack]) {
         if named.contains(&Pack::Ruby) {
@@ -60,6 +74,7 @@ impl Plan {
             self.set_if("PHP_ROUTER", PHP_ROUTERS.iter().any(|name| packages.contains(*name)));
             self.configure_laravel(project, context);
             self.configure_symfony(project, context, &packages);
+            self.note_unused_server_rules(project, context);
             if project.setting("PHP_VERSION").is_some() {
                 self.warnings.push("PHP_VERSION is ignored: the stack has only Debian's PHP".to_owned());
             }
@@ -79,6 +94,29 @@ impl Plan {
         if !context.declared.contains_key("release") && !words.iter().any(|word| commands.contains(word)) {
             self.notes.push(format!(
                 "Migrations do not run by themselves: add `release: {command}` to the Procfile,\n  or after the push: slipway run {command}"
+            ));
+        }
+    }
+
+    /// Name a web server's configuration that the start command does not load. Its rules may be what keeps files private.
+    fn note_unused_server_rules(&mut self, project: &Project<'_>, context: &Context<'_>) {
+        let commands = self.commands(project, context);
+        // An app that starts a server in its own way has chosen its configuration.
+        if !commands.contains("heroku-php-") || commands.contains(" -C") {
+            return;
+        }
+        if commands.contains("heroku-php-nginx") && project.names().any(|name| name.ends_with(".htaccess")) {
+            self.notes.push(
+                ".htaccess is not used by nginx, so its rules deny nothing: start heroku-php-apache2, or give nginx rules with -C FILE"
+                    .to_owned(),
+            );
+        }
+        let found = project.names().find_map(|name| Some((name, server_of(name)?)));
+        if let Some((name, server)) = found {
+            let name = os::text::printable(name, 200);
+            self.notes.push(format!(
+                "{name} is not used, so its rules deny nothing: put those for this site in a file of their own,\n  \
+                 and add `web: heroku-php-{server} -C FILE DOCUMENT_ROOT` to the Procfile"
             ));
         }
     }

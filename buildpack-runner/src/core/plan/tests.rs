@@ -310,6 +310,16 @@ fn rails_laravel_and_spring_boot_are_recognized() {
 }
 
 #[test]
+fn unused_rules_of_a_php_app_s_server_are_noted() {
+    let notes = |more: Pairs<'_>| planned(&[&[("index.php", "")], more].concat()).unwrap().notes.join("\n");
+    assert!(notes(&[("nginx.conf", "")]).starts_with("nginx.conf is not used"));
+    assert!(notes(&[("docker/apache/site.conf", "")]).contains("heroku-php-apache2 -C FILE"));
+    assert!(notes(&[(".htaccess", ""), ("Procfile", "web: heroku-php-nginx")]).starts_with(".htaccess is not used"));
+    assert_eq!(notes(&[("nginx.conf", ""), ("Procfile", "web: heroku-php-nginx -C nginx.conf")]), "");
+    assert_eq!(notes(&[(".htaccess", ""), ("vendor/a/nginx.conf", "")]), "");
+}
+
+#[test]
 fn app_without_a_start_command_is_refused_unless_it_has_workers() {
     let server = ("package.json", r#"{"dependencies": {"express": "5"}}"#);
     assert!(
