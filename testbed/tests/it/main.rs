@@ -54,6 +54,7 @@ mod project_repository;
 mod projects;
 mod promotion;
 mod providers;
+mod push_output;
 mod pushes;
 mod quorum;
 mod registries;
