@@ -60,6 +60,7 @@ mod quorum;
 mod registries;
 mod released;
 mod repositories;
+mod request_logs;
 mod restarts;
 mod rollouts;
 mod routes;
