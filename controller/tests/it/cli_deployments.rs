@@ -144,3 +144,26 @@ fn flags_of_a_port_mean_the_only_one() {
     let usage = cli.fails("process set web --primary");
     assert!(usage.contains("Usage: ") && !usage.contains("--config") && !usage.contains("--app"), "{usage}");
 }
+
+#[test]
+fn note_of_the_previous_deployment_is_not_printed_again() {
+    let world = World::new();
+    world.serving_app("blog", &[]);
+    let cli = world.cli().app("blog");
+    cli.ok("process set web -- serve");
+    let other_code = world.release("blog", &["web"], &[]).artifacts;
+    let current = world.client.call(&endpoints::APP_RELEASE, &["blog"], &()).unwrap();
+    let app = world.client.call(&endpoints::APP, &["blog"], &()).unwrap();
+    let mut new = appspec::next_release::copy(&app, Some(&current), "other code");
+    new.artifacts = other_code.iter().map(ToString::to_string).collect();
+    new.deploy = false;
+    let other = world.client.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap();
+    world.ended(&world.deploy("blog", &other).unwrap());
+    // Each deployment of other code has this note.
+    let note = "web runs the command that was set for it";
+    let said = cli.ok(&format!("rollback v{}", current.version));
+    assert!(!said.contains(note), "{said}");
+    has(&cli.ok("deployments show"), &[note]);
+    cli.ok("env set A=1");
+    has(&cli.ok(&format!("rollback v{} --yes", other.version)), &[note]);
+}

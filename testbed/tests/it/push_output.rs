@@ -67,3 +67,20 @@ fn shared_silent_step_shows_signs_of_life_and_keeps_its_time_after_a_restart() {
     assert_has(&pushed(&app), &["still working; no output for ", "Thinking (before the restart)"]);
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
 }
+
+#[test]
+fn cluster_push_that_changes_no_service_is_not_called_deployed() {
+    let cluster = crate::single_host();
+    let compose =
+        "services:\n  web: {build: web, ports: [8080], ulimits: {nproc: 100}, x-slipway: {builder: buildpacks}}\n";
+    let app = App::from_files(&cluster, "steady", &[("compose.yaml", compose), ("web/index.html", "one")]);
+    let key = cluster.path("home/.ssh/id_ed25519.pub");
+    let _ = cluster.slipway(&["key", "add", key.to_str().unwrap(), "--role", "app-admin"]).ok();
+    let note = "only nofile can be set";
+    assert_has(&pushed(&app), &["steady deployed in", note]);
+    app.change(&[("README", "words")]);
+    assert_has(&pushed(&app), &["steady found up to date in"]);
+    app.change(&[("web/index.html", "two")]);
+    let said = pushed(&app);
+    assert!(said.contains("steady deployed in") && !said.contains(note), "{said}");
+}
