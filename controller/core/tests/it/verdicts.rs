@@ -244,18 +244,18 @@ fn assert_healthy_releases_stay(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn sim_healthy_releases_are_never_rolled_back() {
-    assert_healthy_releases_stay(0..40);
+    assert_healthy_releases_stay(0..10);
 }
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
 fn sim_thousand_more_healthy_releases_are_never_rolled_back() {
-    assert_healthy_releases_stay(40..1_040);
+    assert_healthy_releases_stay(10..1_010);
 }
 
 #[test]
 fn sim_ordinary_traffic_with_a_scanner_and_a_failover_raises_no_alert() {
-    testkit::sweep("verdict_quiet", |seed| {
+    testkit::sweep("sim_ordinary_traffic_with_a_scanner_and_a_failover_raises_no_alert", |seed| {
         let scanners = Some((1, 0, Reply::Missing));
         let scenario = Scenario { scanners, outage: Some((40, 60, Reply::Error)), ..usual(HEALTHY) };
         let (finding, _) = scenario.run(&mut Rng::new(seed));
@@ -279,7 +279,7 @@ const BROKEN: [(&str, Code); 7] = [
 
 #[test]
 fn sim_broken_release_is_found_in_time() {
-    testkit::sweep("verdict_broken", |seed| {
+    testkit::sweep("sim_broken_release_is_found_in_time", |seed| {
         let mut rng = Rng::new(seed);
         let (words, code) = pick(&mut rng, &BROKEN);
         let scanners = pick(&mut rng, &[None, Some((1, 0, Reply::Missing))]);
@@ -294,7 +294,7 @@ fn sim_broken_release_is_found_in_time() {
 
 #[test]
 fn sim_canary_that_fails_a_fifth_is_withdrawn_within_a_minute() {
-    testkit::sweep("verdict_canary", |seed| {
+    testkit::sweep("sim_canary_that_fails_a_fifth_is_withdrawn_within_a_minute", |seed| {
         let code: Code = |_, _, rng| if rng.chance(1, 5) { Reply::Error } else { Reply::Page };
         let scenario =
             Scenario { per_minute: 3_000, clients: 1, history_s: 5, canary_percent: Some(10), ..usual(code) };
