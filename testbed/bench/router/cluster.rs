@@ -54,6 +54,8 @@ fn set_up(cluster: &Cluster, workers: usize) -> Result<Setup<'_>> {
     pin(1)?;
     let bench = Bench::new()?;
     let instance = Instance::up("bench-web".parse()?, "bench-00000000".parse()?, format!("127.0.0.1:{}", bench.port()));
+    // Only the requests of a release are counted for its verdict.
+    let instance = Instance { release: Some(os::entropy::uuid().parse()?), ..instance };
     let store = StoreClient::new(&api::paths::store_socket(&cluster.path("run")));
     INSTANCES.put(&store, &["bench-web", "bench-00000000"], &instance, None)?;
     Ok(Setup { cluster, bench, router, log_path, workers })
