@@ -220,6 +220,7 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
         return plan::show(context, &controller, &app, &new);
     }
     term::step(&format!("Rolling back {} from v{} to v{}", app.name, current.version, target.version));
+    verdict::warn_of(target, &deployments);
     let resources = controller.call(&endpoints::RESOURCES, &[app.id.as_str()], &())?;
     let options = args.options.with(&args.care);
     let request = NewDeployment { id: target.id.to_string(), deployment: os::entropy::uuid(), how: options.how() };

@@ -47,6 +47,17 @@ pub(crate) fn of_release(app: &App, release: &Release, newest_first: &[Deploymen
     }
 }
 
+/// Warn if a release that is deployed again has done badly before.
+pub(crate) fn warn_of(release: &Release, newest_first: &[Deployment]) {
+    let mut own = newest_first.iter().filter(|one| one.new_release == release.id);
+    if let Some(verdict) = own.find_map(|one| one.progress.verdict.as_ref())
+        && verdict.outcome >= Outcome::Worse
+    {
+        let text = os::text::plain(&verdict.describe(now_ms()));
+        term::note(&format!("warning: the verdict on v{} was {text}", release.version));
+    }
+}
+
 /// Wait for the verdict on the latest deployment of an app, or on those of a project's services.
 pub(crate) fn wait_for_latest(context: &Context, controller: &Client, app: &App) -> Result<()> {
     let mut latest = Vec::new();

@@ -39,6 +39,9 @@ const BROKEN_SHARES: [(Scope, f64); 3] = [(Scope::Failures, 0.15), (Scope::Misse
 /// The same for a canary, and for an alert.
 const CLEAR_SHARES: [(Scope, f64); 2] = [(Scope::Failures, 0.05), (Scope::Misses, 0.1)];
 
+/// The share of failures that raises an alert although the old release is hardly known.
+const SUSPECT_SHARE: f64 = 0.1;
+
 /// The time before an outage was noticed, and after its end, whose requests do not count.
 const OUTAGE_MARGIN: Duration = Duration::from_secs(30);
 
@@ -51,6 +54,9 @@ const INTERVALS_KEPT: Duration = Duration::from_mins(5);
 /// The requests with which a release has worked, if next to none of them has missed.
 const WORKED_REQUESTS_MIN: u64 = 5;
 const WORKED_SHARE_MAX: f64 = 0.05;
+
+/// The failures from which a release is not called good, if they are more than a twentieth of its requests.
+const FAILURES_OF_NOTE: u64 = 10;
 
 /// The requests that a release needs to be called good.
 const GOOD_REQUESTS_MIN: u64 = 20;
@@ -132,6 +138,8 @@ pub struct Rules {
     pub accepts_worse: bool,
     /// Whether the app has a database whose outages are not observed.
     pub has_outside_database: bool,
+    /// Whether the release has a command, which may change the schema under the old release.
+    pub migrates: bool,
 }
 
 /// Whether a config variable has the address of a database.
@@ -284,10 +292,19 @@ impl Evaluator {
             Stage::Canary => self.clear(now, Clients::Any).or_else(|| self.overwhelming()),
             Stage::StickyCanary => self.clear(now, Clients::Several).or_else(|| self.overwhelming()),
         };
-        match (broken, silent) {
+        let finding = match (broken, silent) {
             (Some(evidence), _) => Finding::Broken(evidence.summary(), self.silences.any_job()),
             (None, Some(silent)) => Finding::Worse(silent.text),
             (None, None) => self.lesser(now),
+        };
+        // Going back would trade one fault for another, and lose the code that fits the data.
+        match (finding, self.comparison(Clients::Any).path_that_broke_before()) {
+            (Finding::Broken(summary, _) | Finding::Worse(summary), Some(path)) if self.rules.migrates => {
+                Finding::Worse(format!(
+                    "{summary}; a rollback may not help, since the previous release failed on {path} after the release command"
+                ))
+            }
+            (finding, _) => finding,
         }
     }
 
@@ -354,8 +371,13 @@ impl Evaluator {
         let all = self.sum(now, Duration::ZERO);
         let shares = if self.rules.accepts_worse { &CLEAR_SHARES[..1] } else { &CLEAR_SHARES };
         let comparison = self.comparison(Clients::Any);
-        let worse =
-            |counts: &RouterCounts| comparison.strongest(counts, shares).or_else(|| comparison.failing_paths(counts));
+        let worse = |counts: &RouterCounts| {
+            let anywhere = self.comparison(Clients::Several).of(counts, Scope::AllFailures);
+            if anywhere.suggests(SUSPECT_SHARE) {
+                return Some(anywhere);
+            }
+            comparison.strongest(counts, shares).or_else(|| comparison.failing_paths(counts))
+        };
         if let Some(evidence) = worse(&all.counts) {
             return match worse(&self.sum(now, ALERT_AGE).counts) {
                 Some(_) => Finding::Worse(evidence.summary()),
@@ -365,12 +387,13 @@ impl Evaluator {
         let failed = all.counts.new.total(|path| path.failed.count());
         let served = all.counts.new.total(|path| path.served);
         let requests = all.counts.new.total(PathCounts::requests);
-        if failed > served {
+        if failed >= FAILURES_OF_NOTE && failed * 20 > self.wanted_requests(&all.counts.new) {
             let text = format!("{failed} of {requests} requests failed, with no sign that the release is the cause");
             return Finding::NotJudged(text);
         }
         if served >= GOOD_REQUESTS_MIN {
-            return Finding::Good(format!("{failed} of {requests} requests failed"));
+            let denials = comparison.denials(&all.counts).map(|note| format!("; {note}")).unwrap_or_default();
+            return Finding::Good(format!("{failed} of {requests} requests failed{denials}"));
         }
         Finding::NotJudged(match &self.outage {
             Some((name, _)) => format!("{name} was unavailable meanwhile"),

@@ -61,12 +61,16 @@ impl ReleaseCounts {
 pub struct PathCounts {
     /// Requests that got a page, a redirect or a request for a login.
     pub served: u64,
+    /// Those of `served` that got 401 or 403.
+    pub denied: u64,
     /// Requests that got 400, 404, 405 or 410.
     pub rejected: Misses,
     /// Requests that got a server error, or no response in time.
     pub failed: Misses,
     /// Those of `failed` that got no response in time.
     pub timeouts: u64,
+    /// The number of its very last requests that have failed.
+    pub failed_last: u64,
     /// The number of latest requests that [`Misses::latest`] is about.
     pub latest: u64,
 }
@@ -80,6 +84,8 @@ impl PathCounts {
 
     fn add(&mut self, other: &PathCounts) {
         self.served += other.served;
+        self.denied += other.denied;
+        self.failed_last += other.failed_last;
         self.rejected.add(&other.rejected);
         self.failed.add(&other.failed);
         self.timeouts += other.timeouts;
@@ -89,6 +95,8 @@ impl PathCounts {
     fn since(&self, earlier: &PathCounts) -> PathCounts {
         PathCounts {
             served: self.served.saturating_sub(earlier.served),
+            denied: self.denied.saturating_sub(earlier.denied),
+            failed_last: 0,
             rejected: self.rejected.since(&earlier.rejected),
             failed: self.failed.since(&earlier.failed),
             timeouts: self.timeouts.saturating_sub(earlier.timeouts),

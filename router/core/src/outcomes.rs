@@ -4,6 +4,7 @@
 //! cannot push out those that work.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::string::String;
 use core::net::IpAddr;
 use core::time::Duration;
@@ -28,6 +29,9 @@ const UPLOAD_BYTES_MIN: u64 = 64 << 10;
 const PATHS_MAX: usize = 192;
 const REJECTED_PATHS_MAX: usize = 64;
 
+/// The paths in one directory that are counted apart. Further ones are pages with names, such as articles, and share `DIRECTORY/*`.
+const SIBLINGS_MAX: usize = 12;
+
 /// The paths of all releases together, which take about 2 MB. Beyond that, a release gets only a few.
 const ALL_PATHS_MAX: usize = 8_192;
 const PATHS_MIN: usize = 8;
@@ -44,6 +48,7 @@ const LATEST_MAX: u64 = u8::BITS as u64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     Served,
+    Denied,
     Rejected,
     Failed,
     TimedOut,
@@ -64,6 +69,7 @@ impl Outcome {
             (_, Some(_)) if record.responded.is_none() => None,
             (500.., _) => Some(Outcome::Failed),
             (400 | 404 | 405 | 410, _) => Some(Outcome::Rejected),
+            (401 | 403, _) => Some(Outcome::Denied),
             _ => Some(Outcome::Served),
         }
     }
@@ -85,12 +91,13 @@ impl Path {
     fn count(&mut self, outcome: Outcome, client: IpAddr) {
         let counts = &mut self.counts;
         match outcome {
-            Outcome::Served => counts.served += 1,
+            Outcome::Served | Outcome::Denied => counts.served += 1,
             Outcome::Rejected => *counts.rejected.by_client.entry(client_group(client)).or_default() += 1,
             Outcome::Failed | Outcome::TimedOut => {
                 *counts.failed.by_client.entry(client_group(client)).or_default() += 1
             }
         }
+        counts.denied += u64::from(outcome == Outcome::Denied);
         counts.timeouts += u64::from(outcome == Outcome::TimedOut);
         counts.latest = (counts.latest + 1).min(LATEST_MAX);
         self.latest_failed = self.latest_failed << 1 | u8::from(matches!(outcome, Outcome::Failed | Outcome::TimedOut));
@@ -107,6 +114,20 @@ struct Release {
 }
 
 impl Release {
+    /// The name under which a path is counted.
+    fn group_of(&self, path: &str, outcome: Outcome) -> String {
+        let group = path_group(path);
+        if outcome == Outcome::Rejected || self.paths.contains_key(&group) {
+            return group;
+        }
+        let directory = &group[..=group.rfind('/').unwrap_or(0)];
+        let rest = format!("{directory}*");
+        let below =
+            self.paths.iter().filter(|(name, _)| name.strip_prefix(directory).is_some_and(|own| !own.contains('/')));
+        let mut siblings = below.filter(|(_, path)| path.counts.rejected.by_client.is_empty());
+        if self.paths.contains_key(&rest) || siblings.nth(SIBLINGS_MAX - 1).is_some() { rest } else { group }
+    }
+
     /// `has_space` is whether the bound of all releases allows another path. Returns whether one was added.
     fn count(&mut self, record: &Record, outcome: Outcome, has_space: bool) -> bool {
         // Most paths are their own group, which saves an allocation.
@@ -114,7 +135,7 @@ impl Release {
             path.count(outcome, record.client);
             return false;
         }
-        let mut group = path_group(&record.path);
+        let mut group = self.group_of(&record.path, outcome);
         if let Some(path) = self.paths.get_mut(&group) {
             path.count(outcome, record.client);
             return false;
@@ -175,9 +196,13 @@ impl Outcomes {
 
     /// The counts of a release. Its `late` requests, which still wait, are counted as they will be when they end.
     pub(crate) fn of<'a>(&self, id: &ReleaseId, late: impl Iterator<Item = &'a Record>) -> ReleaseCounts {
-        let mut paths = self.releases.get(id).map(|release| release.paths.clone()).unwrap_or_default();
+        let release = self.releases.get(id);
+        let mut paths = release.map(|release| release.paths.clone()).unwrap_or_default();
         for record in late {
-            let mut group = path_group(&record.path);
+            let mut group = match release {
+                Some(release) => release.group_of(&record.path, Outcome::TimedOut),
+                None => path_group(&record.path),
+            };
             if !paths.contains_key(&group) && paths.len() >= PATHS_MAX + REJECTED_PATHS_MAX {
                 group = OTHER_PATHS.into();
             }
@@ -186,6 +211,7 @@ impl Outcomes {
         let mut all = ReleaseCounts::default();
         for (name, Path { mut counts, latest_failed, latest_rejected }) in paths {
             counts.failed.latest = latest_failed.count_ones().into();
+            counts.failed_last = latest_failed.trailing_ones().into();
             counts.rejected.latest = latest_rejected.count_ones().into();
             all.paths.insert(name, counts);
         }

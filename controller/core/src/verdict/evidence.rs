@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use types::outcomes::{Misses, OTHER_PATHS, PathCounts};
+use types::outcomes::{Misses, OTHER_PATHS, PathCounts, ReleaseCounts};
 
 use super::RouterCounts;
 
@@ -17,6 +17,12 @@ const EXCESS_MIN: f64 = 10.0;
 
 /// The failures of one path that raise an alert, if they are half of its requests more than before.
 const PATH_FAILURES_MIN: u64 = 5;
+
+/// The last requests of a path that must have failed to show that the old release had stopped working.
+const LAST_FAILURES_MIN: u64 = 2;
+
+/// The rise in the share of 401 and 403 that gets a note.
+const DENIED_SHARE_MIN: f64 = 0.1;
 
 /// The paths that a summary names.
 const PATHS_NAMED_MAX: usize = 3;
@@ -101,6 +107,8 @@ pub(super) struct Evidence {
     uncertainty: f64,
     /// Whether the old release has had requests for none of the paths that failed.
     is_blind: bool,
+    /// Whether it is about some paths only.
+    is_partial: bool,
     paths: Vec<PathMisses>,
 }
 
@@ -112,6 +120,11 @@ impl Evidence {
     /// The share of the requests that have missed beyond expectation.
     pub(super) fn share(&self) -> f64 {
         self.excess() / (real(self.requests) - self.discounted).max(1.0)
+    }
+
+    /// Whether that share is at least this, however little is known of the old release.
+    pub(super) fn suggests(&self, share: f64) -> bool {
+        self.excess() >= EXCESS_MIN * 2.0 && self.share() >= share
     }
 
     /// Whether that share is at least this, and no accident. It is the test of two proportions.
@@ -164,7 +177,8 @@ impl Evidence {
         };
         let named = Vec::from_iter(paths.iter().take(PATHS_NAMED_MAX).map(describe)).join(", ");
         let source = if self.clients().len() == 1 { ", all from one client" } else { "" };
-        format!("{} of {} requests {what}{source}, {before}: {named}", self.misses, self.requests)
+        let part = if self.is_partial { " to some paths" } else { "" };
+        format!("{} of {} requests{part} {what}{source}, {before}: {named}", self.misses, self.requests)
     }
 }
 
@@ -202,7 +216,11 @@ impl Comparison<'_> {
                 failing.new.paths.insert(path.name, own.clone());
             }
         }
-        if failing.new.paths.is_empty() { None } else { Some(self.of(&failing, Scope::AllFailures)) }
+        if failing.new.paths.is_empty() {
+            None
+        } else {
+            Some(Evidence { is_partial: true, ..self.of(&failing, Scope::AllFailures) })
+        }
     }
 
     pub(super) fn of(&self, counts: &RouterCounts, scope: Scope) -> Evidence {
@@ -247,8 +265,29 @@ impl Comparison<'_> {
         evidence
     }
 
+    /// A path that the old release served until just before the switch and then failed, and that the new one serves.
+    pub(super) fn path_that_broke_before(&self) -> Option<&str> {
+        let broke = |name: &String, old: &PathCounts| {
+            let earlier_failures = old.failed.count().saturating_sub(old.failed_last);
+            let works_now = self.total.new.paths.get(name).is_some_and(|new| new.served > new.failed.count());
+            old.failed_last >= LAST_FAILURES_MIN && earlier_failures * 10 < old.served && works_now
+        };
+        self.total.old.paths.iter().find(|(name, old)| broke(name, old)).map(|(name, _)| name.as_str())
+    }
+
+    /// The note about requests that are asked for a login, if that has become more common.
+    pub(super) fn denials(&self, counts: &RouterCounts) -> Option<String> {
+        let share = |counts: &ReleaseCounts| ratio(counts.total(|path| path.denied), counts.total(|path| path.served));
+        let (now, before) = (share(&counts.new), share(&self.total.old));
+        if now - before < DENIED_SHARE_MIN {
+            return None;
+        }
+        Some(format!("{:.0} % got 401 or 403, against {:.0} % before", now * 100.0, before * 100.0))
+    }
+
+    /// Whether the old release has served a path. A group of many says nothing about one of them.
     fn has_worked(&self, name: &str) -> bool {
-        name != OTHER_PATHS && self.total.old.paths.get(name).is_some_and(|old| old.served > 0)
+        !name.ends_with(OTHER_PATHS) && self.total.old.paths.get(name).is_some_and(|old| old.served > 0)
     }
 
     /// The requests of a path. Rejections on one that never worked are those of scanners, and must not dilute the evidence.

@@ -368,3 +368,53 @@ fn failing_health_checks_break_a_release_once_half_of_its_jobs_have_them() {
         matches!(finding(0, 2), Finding::Broken(text, _) if text.contains("in 2 of 4 jobs: it has failed its health check"))
     );
 }
+
+/// The findings of a minute, in which each path has so many requests a second from two clients. The old release has these counts.
+fn findings(rules: Rules, old: &[(&str, PathCounts)], new: &[(&str, Reply, u8)]) -> Vec<Finding> {
+    let mut counts = RouterCounts::default();
+    counts.old.paths.extend(old.iter().map(|(path, counts)| ((*path).to_owned(), counts.clone())));
+    let (mut evaluator, mut findings) = (Evaluator::new(rules), Vec::new());
+    for second in 0..60 {
+        let now = Instant::START.after(Duration::from_secs(second));
+        evaluator.observe(now, Sample { routers: [(String::new(), counts.clone())].into(), ..Sample::default() });
+        findings.push(evaluator.finding(now, Stage::Live));
+        for (path, reply, requests) in new {
+            (0..*requests).for_each(|client| count(&mut counts.new, path, client % 2, *reply));
+        }
+    }
+    findings
+}
+
+fn served(served: u64) -> PathCounts {
+    PathCounts { served, ..PathCounts::default() }
+}
+
+#[test]
+fn release_that_fails_steadily_is_never_called_good() {
+    let traffic = [("/", Reply::Page, 4), ("/login", Reply::Error, 2)];
+    let mut failing = served(0);
+    failing.failed.by_client.insert(0, 100);
+    for (name, login, last) in [
+        ("few earlier requests", Some(served(1)), "Worse"),
+        ("no earlier requests", None, "Worse"),
+        ("the release before failed too", Some(failing), "NotJudged"),
+    ] {
+        let old = Vec::from_iter([("/", served(500))].into_iter().chain(login.map(|counts| ("/login", counts))));
+        let all = findings(Rules::default(), &old, &traffic);
+        assert!(all[10..].iter().all(|finding| !matches!(finding, Finding::Good(_))), "{name}: {all:?}");
+        assert!(format!("{:?}", all[59]).starts_with(last), "{name}: {:?}", all[59]);
+    }
+}
+
+#[test]
+fn release_is_not_rolled_back_to_one_that_failed_after_its_migration() {
+    let mut notes = PathCounts { failed_last: 3, ..served(500) };
+    notes.failed.by_client.insert(0, 3);
+    let old = [("/add", served(500)), ("/notes", notes)];
+    let last = |migrates| {
+        let traffic = [("/notes", Reply::Page, 4), ("/add", Reply::Error, 4)];
+        findings(Rules { migrates, ..Rules::default() }, &old, &traffic).remove(59)
+    };
+    assert!(matches!(last(false), Finding::Broken(..)));
+    assert!(matches!(last(true), Finding::Worse(text) if text.contains("the previous release failed on /notes")));
+}

@@ -54,7 +54,7 @@ fn only_the_apps_own_faults_are_failures() {
         ..answered("/", status)
     };
     for (name, record, outcome) in [
-        ("a login", answered("/", 401), Some(Outcome::Served)),
+        ("a login", answered("/", 401), Some(Outcome::Denied)),
         ("a missing page", answered("/", 404), Some(Outcome::Rejected)),
         ("an error", answered("/", 503), Some(Outcome::Failed)),
         ("a long download", Record { service: seconds(99), ..answered("/", 200) }, Some(Outcome::Served)),
@@ -85,7 +85,12 @@ fn counts_have_the_latest_requests_and_those_that_still_wait() {
     let waiting = Record { client: [10, 0, 0, 2].into(), ..answered("/orders/7", 0) };
     let counts = &outcomes.of(&release(1), [&waiting].into_iter()).paths["/orders/:id"];
     assert_eq!((counts.served, counts.timeouts, counts.latest, counts.failed.latest), (97, 1, 8, 4));
-    assert_eq!(Vec::from_iter(counts.failed.by_client.values().copied()), [3, 1]);
+    assert_eq!((Vec::from_iter(counts.failed.by_client.values().copied()), counts.failed_last), ([3, 1].into(), 4));
+
+    (0..100)
+        .for_each(|number| outcomes.record(Instant::START, &web, &answered(&format!("/blog/{}", word(number)), 500)));
+    let paths = outcomes.of(&release(1), [].into_iter()).paths;
+    assert_eq!((paths.len(), paths["/blog/*"].failed.count()), (SIBLINGS_MAX + 2, 100 - SIBLINGS_MAX as u64));
 }
 
 #[test]
@@ -102,7 +107,7 @@ fn million_paths_and_many_releases_use_bounded_memory() {
     for number in 1..=400 {
         let job = backend(&format!("app-{}", number % 100), number);
         let now = Instant::START.after(Duration::from_secs(number.into()));
-        (0..300).for_each(|path| outcomes.record(now, &job, &answered(&format!("/{}", word(path)), 200)));
+        (0..300).for_each(|path| outcomes.record(now, &job, &answered(&format!("/{}/a", word(path)), 200)));
     }
     assert_eq!(outcomes.releases.len(), 100 * RELEASES_MAX + 1);
     assert!(!outcomes.releases.contains_key(&release(100)) && outcomes.releases[&release(400)].paths.len() > PATHS_MIN);

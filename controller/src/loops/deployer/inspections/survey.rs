@@ -110,7 +110,11 @@ fn settings(controller: &Controller, record: &Deployment) -> Result<Settings, Ap
     let is_managed = |value: &str| managed.iter().any(|own| own.contains(value));
     let has_outside_database = variables.any(|(name, value)| names_database(name, value) && !is_managed(value));
     Ok(Settings {
-        rules: Rules { accepts_worse: record.rollout.accept_worse, has_outside_database },
+        rules: Rules {
+            accepts_worse: record.rollout.accept_worse,
+            has_outside_database,
+            migrates: record.progress.command.is_some(),
+        },
         is_sticky: routes::of_app(store, &app)?.iter().any(|route| route.sticky),
     })
 }
