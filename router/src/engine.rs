@@ -351,7 +351,7 @@ impl Engine {
         (surveys.len() == self.workers.len()).then(|| surveys.into_iter().fold(Survey::default(), Survey::with))
     }
 
-    /// How these releases have answered, summed over the workers. `None` if one did not respond.
+    /// The outcomes of these releases' requests, summed over the workers. `None` if one did not respond.
     pub(crate) fn outcomes(&self, releases: Vec<ReleaseId>) -> Option<BTreeMap<ReleaseId, ReleaseCounts>> {
         let releases = Arc::new(releases);
         let answers = self.ask(|reply| Message::Outcomes(Arc::clone(&releases), reply));

@@ -29,7 +29,7 @@ pub(crate) fn of_app(newest_first: &[Deployment]) -> Option<String> {
     Some(format!("v{} {}", deployment.progress.verdict.as_ref()?.version, text(deployment)?))
 }
 
-/// What has become of a release, for their list. Its latest deployment with a result decides.
+/// The status of a release in the list of releases, taken from its latest deployment.
 pub(crate) fn of_release(app: &App, release: &Release, newest_first: &[Deployment]) -> String {
     let is_current = app.release.as_ref() == Some(&release.id);
     let latest = newest_first.iter().find(|one| one.new_release == release.id);

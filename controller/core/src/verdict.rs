@@ -4,7 +4,7 @@
 //! interval. `evidence` compares intervals with the old release, path by path, and `silence` follows the jobs that do not answer.
 //!
 //! Invariants:
-//! - Only misses beyond the old release's rate on the same path count, and only those that several clients have met.
+//! - Only misses beyond the old release's rate on the same path count. Outside a canary, several clients must have met them.
 //! - A live release is broken only if it still fails, and has done so for longer than an outage of a database takes to be noticed.
 //! - Nothing that happens around such an outage counts.
 

@@ -96,7 +96,7 @@ impl fmt::Display for Answer {
     }
 }
 
-/// How well a visitor is served, from best to worst. A new release must not have a worse grade than the running one.
+/// The quality of an answer, from best to worst. A new release must not have a worse grade than the running one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Grade {
     /// A page, a redirect to another site, a request for a login, or a page that announces maintenance.

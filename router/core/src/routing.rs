@@ -380,7 +380,7 @@ impl RoutingState {
         self.balance.record(now, record);
     }
 
-    /// How a release has answered. `late` are the requests of all releases that have waited too long, and have not ended.
+    /// The outcomes of a release's requests. `late` are the requests of all releases that have waited too long, and have not ended.
     #[must_use]
     pub fn outcomes(&self, release: &ReleaseId, late: &[&Record]) -> ReleaseCounts {
         let is_own = |backend: &Backend| backend.release.as_ref() == Some(release);

@@ -17,7 +17,7 @@ use crate::records::change::{Caller, Change};
 use crate::records::state::Controller;
 use crate::records::{inputs, projects};
 
-/// What becomes of the other services of a project.
+/// The effect of a rollback on the other services of a project.
 pub(crate) enum Others {
     /// The app is no service, or no other one was deployed with it.
     Unaffected,
