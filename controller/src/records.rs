@@ -36,5 +36,6 @@ pub(crate) mod state;
 pub(crate) mod traces;
 pub(crate) mod trash;
 pub(crate) mod users;
+pub(crate) mod verdicts;
 pub(crate) mod volumes;
 pub(crate) mod watch;

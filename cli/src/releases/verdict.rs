@@ -32,7 +32,11 @@ pub(crate) fn of_app(newest_first: &[Deployment]) -> Option<String> {
 /// The status of a release in the list of releases, taken from its latest deployment.
 pub(crate) fn of_release(app: &App, release: &Release, newest_first: &[Deployment]) -> String {
     let is_current = app.release.as_ref() == Some(&release.id);
-    let latest = newest_first.iter().find(|one| one.new_release == release.id);
+    let mut own = newest_first.iter().filter(|one| one.new_release == release.id);
+    let latest = match (own.next(), own.next()) {
+        (Some(rollback), Some(one)) if rollback.progress.undoes.is_some() && one.progress.is_watched_again => Some(one),
+        (latest, _) => latest,
+    };
     let result = match latest.map(|one| (one.status, &one.progress.verdict)) {
         Some((_, Some(verdict))) if is_current && verdict.outcome == Outcome::RolledBack => "broken".to_owned(),
         Some((_, Some(verdict))) => verdict.label(now_ms()),
@@ -114,7 +118,9 @@ pub(crate) fn wait_for(context: &Context, controller: &Client, mut all: Vec<(App
     } else {
         for (name, deployment) in all.iter().filter(|(_, one)| failure(one).is_none()) {
             let unwatched = "not judged: only a release that replaces an older, running one is watched";
-            term::out(&format!("{name}: {}", text(deployment).as_deref().unwrap_or(unwatched)));
+            let version = deployment.progress.verdict.as_ref().map(|verdict| format!(" v{}", verdict.version));
+            let text = text(deployment).unwrap_or_else(|| unwatched.to_owned());
+            term::out(&format!("{name}{}: {text}", version.unwrap_or_default()));
         }
     }
     match all.iter().find_map(|(name, deployment)| Some((name, failure(deployment)?))) {

@@ -7,8 +7,10 @@
 //! - Only misses beyond the old release's rate on the same path count. Outside a canary, several clients must have met them.
 //! - A live release is broken only if it still fails, and has done so for longer than an outage of a database takes to be noticed.
 //! - Nothing that happens around such an outage counts.
+//! - An old release that was replaced during its own watch excuses nothing that the one before it served.
 
 mod evidence;
+mod interruption;
 mod silence;
 
 use alloc::collections::{BTreeMap, VecDeque};
@@ -22,6 +24,7 @@ use types::outcomes::{PathCounts, ReleaseCounts};
 use types::{JobId, ProcessType};
 
 use self::evidence::{Clients, Comparison, Evidence, Scope};
+pub use self::interruption::interrupted;
 use self::silence::Silences;
 
 /// The interval between samples.
@@ -79,6 +82,8 @@ pub struct RouterCounts {
     pub old: ReleaseCounts,
     /// Those of the new release.
     pub new: ReleaseCounts,
+    /// Those of the release before the old one, if the old one has not shown that it works.
+    pub baseline: ReleaseCounts,
 }
 
 /// A running job of the new release that has a service.
@@ -140,6 +145,8 @@ pub struct Rules {
     pub has_outside_database: bool,
     /// Whether the release has a command, which may change the schema under the old release.
     pub migrates: bool,
+    /// Whether its successor has just been rolled back. Both may fail for one outside cause, so only a path that has worked counts.
+    pub is_watched_again: bool,
 }
 
 /// Whether a config variable has the address of a database.
@@ -161,6 +168,8 @@ pub struct Evaluator {
     /// The latest counts of each router, and their sum.
     routers: BTreeMap<String, RouterCounts>,
     total: RouterCounts,
+    /// A path that the old release began to fail just before the switch, and that the new one serves.
+    broke_before: Option<String>,
     sampled_at: Option<Instant>,
     /// The latest intervals with their ends, oldest first.
     intervals: VecDeque<(Instant, Interval)>,
@@ -262,12 +271,16 @@ impl Evaluator {
             if counts.old.total(PathCounts::requests) >= known.old.total(PathCounts::requests) {
                 known.old = counts.old;
             }
+            known.baseline = counts.baseline;
         }
         self.total = RouterCounts::default();
         for counts in self.routers.values() {
             self.total.old.add(&counts.old);
             self.total.new.add(&counts.new);
+            self.total.baseline.add(&counts.baseline);
         }
+        self.broke_before = self.comparison(Clients::Any).path_that_broke_before().map(String::from);
+        interruption::prefer_baseline(&mut self.total, &mut added.old);
         added
     }
 
@@ -298,7 +311,7 @@ impl Evaluator {
             (None, None) => self.lesser(now),
         };
         // Going back would trade one fault for another, and lose the code that fits the data.
-        match (finding, self.comparison(Clients::Any).path_that_broke_before()) {
+        match (finding, &self.broke_before) {
             (Finding::Broken(summary, _) | Finding::Worse(summary), Some(path)) if self.rules.migrates => {
                 Finding::Worse(format!(
                     "{summary}; a rollback may not help, since the previous release failed on {path} after the release command"
@@ -334,6 +347,9 @@ impl Evaluator {
         let mut newest_first = self.intervals.iter().rev().map(|(_, interval)| &interval.counts);
         let latest = newest_first.find(|counts| !counts.new.paths.is_empty())?;
         for (scope, share) in BROKEN_SHARES {
+            if scope == Scope::AllFailures && self.rules.is_watched_again {
+                continue;
+            }
             let lasts = periods.iter().all(|period| comparison.of(&period.counts, scope).share() >= share * 2.0 / 3.0);
             let evidence = comparison.of(&sum.counts, scope);
             if lasts && evidence.shows(share) && comparison.of(latest, scope).misses > 0 {

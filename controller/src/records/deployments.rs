@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use api::controller::Job;
 use api::discovery::SHARES;
-use api::objects::{APP_DEPLOYMENTS, DEPLOYMENTS, FORMATIONS, RELEASES, WATCHED_DEPLOYMENTS};
+use api::objects::{APP_DEPLOYMENTS, DEPLOYMENTS, FORMATIONS, RELEASES};
 use controller_core::deployment::{Order, target_counts};
 use serde::Serialize;
 use stdx::IntoTree as _;
 use store_client::{Repeat, StoreClient, Txn};
 use types::app::{App, Artifact, Deployment, Event, Release};
 use types::job::{CheckKind, HealthCheck};
-use types::verdict::{Outcome, Verdict};
 use types::{ApiError, AppId, DeploymentId, ProcessType, ReleaseId, ServiceName};
 
 use crate::records::change::{Change, json, now_text};
@@ -99,38 +98,6 @@ pub(crate) fn tell(change: Change, deployment: &Deployment) -> Change {
         id,
         json(&event_data),
     )
-}
-
-/// Add to a change the end of an app's watch, if it has one. The verdict so far becomes final.
-pub(crate) fn end_watch(store: &StoreClient, change: Change, app: &AppId) -> Result<Change, ApiError> {
-    let Some(watch) = WATCHED_DEPLOYMENTS.get(store, &[app.as_str()])? else { return Ok(change) };
-    let id = watch.value.deployment.as_str();
-    let Some(mut row) = DEPLOYMENTS.get(store, &[id])? else { return Ok(change) };
-    let Some(verdict) = row.value.progress.verdict.as_mut().filter(|verdict| verdict.until_ms.is_some()) else {
-        return Ok(change);
-    };
-    verdict.until_ms = None;
-    if verdict.outcome == Outcome::NotJudged {
-        "it was replaced before it had enough requests".clone_into(&mut verdict.summary);
-    }
-    Ok(change
-        .with(|txn| DEPLOYMENTS.put_in(txn.if_unchanged(&DEPLOYMENTS.key(&[id]), row.revision), &[id], &row.value)))
-}
-
-/// The deployment of an app's current release, with the note that says why, if the release awaits its rollback with its project.
-pub(crate) fn awaiting_rollback(
-    controller: &Controller,
-    app: &App,
-) -> Result<Option<(DeploymentId, Vec<String>)>, ApiError> {
-    let all = of_app(controller, app)?;
-    let Some(failed) = all.into_iter().find(|one| Some(&one.new_release) == app.release.as_ref()) else {
-        return Ok(None);
-    };
-    let Some(Verdict { outcome: Outcome::RolledBack, version, summary, .. }) = failed.progress.verdict else {
-        return Ok(None);
-    };
-    let cause = format!("v{version} was rolled back with its project: {summary}");
-    Ok(Some((failed.id, [cause].into_iter().chain(failed.progress.notes).collect())))
 }
 
 /// Record the release and counts that it starts from, and the target counts.

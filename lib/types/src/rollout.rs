@@ -204,6 +204,12 @@ pub struct Progress {
     /// Whether the release is compared with the one that it replaces: that one is older, and has jobs.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub compares: bool,
+    /// The watch that it cuts short, if the release that it replaces has not shown yet that it works.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interrupts: Option<InterruptedWatch>,
+    /// Whether its watch has begun again, because the release that cut it short was rolled back.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub is_watched_again: bool,
     /// The verdict on the release, once it is watched or was withdrawn.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<Verdict>,
@@ -249,6 +255,15 @@ pub struct Watch {
     /// Whether its jobs may be meant to exit, so that only requests count.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub may_exit: bool,
+}
+
+/// The watch over a release that was replaced before it had shown that it works.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct InterruptedWatch {
+    /// The deployment of that release.
+    pub deployment: DeploymentId,
+    /// The release that it was compared with. Its successor is compared with that one too.
+    pub baseline: ReleaseId,
 }
 
 /// A phase of a deployment, for display.

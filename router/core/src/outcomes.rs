@@ -36,8 +36,8 @@ const SIBLINGS_MAX: usize = 12;
 const ALL_PATHS_MAX: usize = 8_192;
 const PATHS_MIN: usize = 8;
 
-/// The releases of a service that are kept: the running one, the one before, and a canary.
-const RELEASES_MAX: usize = 3;
+/// The releases of a service that are kept: the running one, a canary, and a few that followed each other during their watches.
+const RELEASES_MAX: usize = 5;
 
 /// The groups into which clients are hashed. A verdict asks only whether misses come from more than one.
 const CLIENT_GROUPS: u8 = 32;

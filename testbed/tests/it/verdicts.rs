@@ -142,6 +142,25 @@ fn cluster_no_broken_release_stays() {
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
+fn cluster_restart_does_not_keep_a_broken_release() {
+    let cluster = &single_host();
+    let app = shop(cluster, "shop");
+    let traffic = visit(cluster, "shop", 5);
+    await_requests(&traffic, 75);
+    let _ = app.slipway_here(&["env", "set", "FAULT=500:half"]).ok();
+    await_requests(&traffic, 25);
+    let _ = app.slipway_here(&["restart"]).ok();
+    let releases = || app.slipway_here(&["releases"]).ok();
+    wait_until("both rollbacks", VERDICT, || (releases().matches("rolled back").count() == 2).then_some(()));
+    await_rollback(cluster, "shop");
+    assert!(!app.slipway_here(&["env"]).ok().contains("FAULT"), "{}", releases());
+
+    let again = app.slipway_here(&["rollback", "v2", "--accept-worse"]);
+    assert!(again.code == 0 && again.stderr.contains("warning: the verdict on v2 was rolled back"), "{again}");
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_lesser_faults_withdraw_a_canary_or_raise_an_alert() {
     let cluster = &single_host();
     let app = shop(cluster, "shop");

@@ -18,6 +18,7 @@ const SCANNER: u8 = 21;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reply {
     Page,
+    Denied,
     Missing,
     Error,
     Hang,
@@ -77,10 +78,11 @@ struct Router {
 fn count(counts: &mut ReleaseCounts, path: &str, client: u8, reply: Reply) {
     let path: &mut PathCounts = counts.paths.entry(path.to_owned()).or_default();
     match reply {
-        Reply::Page => path.served += 1,
+        Reply::Page | Reply::Denied => path.served += 1,
         Reply::Missing => *path.rejected.by_client.entry(client).or_default() += 1,
         Reply::Error | Reply::Hang => *path.failed.by_client.entry(client).or_default() += 1,
     }
+    path.denied += u64::from(reply == Reply::Denied);
     path.timeouts += u64::from(reply == Reply::Hang);
 }
 
@@ -371,8 +373,20 @@ fn failing_health_checks_break_a_release_once_half_of_its_jobs_have_them() {
 
 /// The findings of a minute, in which each path has so many requests a second from two clients. The old release has these counts.
 fn findings(rules: Rules, old: &[(&str, PathCounts)], new: &[(&str, Reply, u8)]) -> Vec<Finding> {
+    findings_after(rules, &[], old, new)
+}
+
+/// The same for an old release that was replaced during its watch.
+fn findings_after(
+    rules: Rules,
+    baseline: &[(&str, PathCounts)],
+    old: &[(&str, PathCounts)],
+    new: &[(&str, Reply, u8)],
+) -> Vec<Finding> {
     let mut counts = RouterCounts::default();
-    counts.old.paths.extend(old.iter().map(|(path, counts)| ((*path).to_owned(), counts.clone())));
+    for (all, paths) in [(&mut counts.baseline, baseline), (&mut counts.old, old)] {
+        all.paths.extend(paths.iter().map(|(path, counts)| ((*path).to_owned(), counts.clone())));
+    }
     let (mut evaluator, mut findings) = (Evaluator::new(rules), Vec::new());
     for second in 0..60 {
         let now = Instant::START.after(Duration::from_secs(second));
@@ -417,4 +431,46 @@ fn release_is_not_rolled_back_to_one_that_failed_after_its_migration() {
     };
     assert!(matches!(last(false), Finding::Broken(..)));
     assert!(matches!(last(true), Finding::Worse(text) if text.contains("the previous release failed on /notes")));
+}
+
+#[test]
+fn release_that_was_replaced_during_its_watch_excuses_no_failure() {
+    let mut failing = served(0);
+    failing.failed.by_client.insert(0, 100);
+    let mut failing_lately = PathCounts { latest: 8, ..served(500) };
+    (failing_lately.failed.latest, failing_lately.failed.by_client) = (8, [(0, 8)].into());
+    let cart = |counts: Option<&PathCounts>| Vec::from_iter(counts.map(|counts| ("/cart", counts.clone())));
+    let working = served(500);
+    for (name, baseline, old, is_broken) in [
+        ("restarted while broken", Some(&working), Some(&failing), true),
+        ("restarted soon after it broke", Some(&working), Some(&failing_lately), true),
+        ("restarted at once", Some(&working), None, true),
+        ("fixed, and broken again", Some(&failing), Some(&working), true),
+        ("a new path", None, Some(&working), true),
+        ("it has always failed", Some(&failing), Some(&failing), false),
+        ("the old release is the standard", None, Some(&failing), false),
+    ] {
+        let traffic = [("/", Reply::Page, 4), ("/cart", Reply::Error, 2)];
+        let last = findings_after(Rules::default(), &cart(baseline), &cart(old), &traffic).remove(59);
+        assert_eq!(matches!(last, Finding::Broken(..)), is_broken, "{name}: {last:?}");
+    }
+}
+
+#[test]
+fn release_that_is_watched_again_goes_back_only_to_one_that_has_worked() {
+    let last = |is_watched_again, old: &[(&str, PathCounts)]| {
+        findings(Rules { is_watched_again, ..Rules::default() }, old, &[("/cart", Reply::Error, 4)]).remove(59)
+    };
+    assert!(matches!(last(false, &[]), Finding::Broken(..)));
+    assert!(matches!(last(true, &[]), Finding::Worse(_)));
+    assert!(matches!(last(true, &[("/cart", served(500))]), Finding::Broken(..)));
+}
+
+#[test]
+fn rise_in_requests_for_a_login_is_a_note() {
+    let last = findings(Rules::default(), &[("/", served(500))], &[("/", Reply::Denied, 4)]).remove(59);
+    assert!(
+        matches!(&last, Finding::Good(text) if text.ends_with("100 % got 401 or 403, against 0 % before")),
+        "{last:?}"
+    );
 }

@@ -11,6 +11,7 @@ use types::job::JobSpec;
 use crate::records::deployments::{self, COMMAND_TYPE};
 use crate::records::jobs::{self, template};
 use crate::records::state::Controller;
+use crate::records::verdicts;
 
 /// Sets the goal of a deployment that starts now. A queued deployment gets it again when its turn comes.
 pub(super) fn set(
@@ -36,6 +37,8 @@ pub(super) fn set(
     }
     deployment.progress.compares = old.as_ref().is_some_and(|old| old.original_version() < release.original_version())
         && awake(app, &deployment.old_processes).values().any(|count| *count > 0);
+    deployment.progress.interrupts =
+        if deployment.progress.compares { verdicts::interrupted(&controller.store, app)? } else { None };
     let replaced = old.as_ref().filter(|old| old.id != release.id && !deployment.rollout.share_volumes);
     // Buildpack apps and earlier releases of images rely on deployments without a gap.
     let mut is_guarded = runs_as_container(controller, release)?;

@@ -19,11 +19,11 @@ use crate::changes::{self, garbage, images};
 use crate::records::apps::services;
 use crate::records::change::Caller;
 use crate::records::change::{Change, now_text};
-use crate::records::deployments::awaiting_rollback;
 use crate::records::ids::{id_taken, new_id};
 use crate::records::lookup::deployment_under_way;
 use crate::records::routes::ports;
 use crate::records::state::Controller;
+use crate::records::verdicts::awaiting_rollback;
 use crate::records::{flynn, permissions, releases, resources, secrets};
 
 /// A validated release that is not stored yet, with the change that stores it.

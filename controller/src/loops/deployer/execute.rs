@@ -12,7 +12,7 @@ use store_client::table::Row;
 use types::app::{App, Artifact, Deployment, DeploymentStatus, Release, Share, Strategy};
 use types::cell::{OneOff, OneOffState};
 use types::host::StopOrder;
-use types::rollout::{CommandState, ReleaseCommand, WATCH_SECS, Watch};
+use types::rollout::{CommandState, ReleaseCommand, Watch};
 use types::verdict::Verdict;
 use types::{ApiError, Code, DeploymentId, ProcessType, ReleaseId, ServiceName};
 
@@ -21,11 +21,11 @@ use crate::changes::datastores;
 use crate::changes::deployments::queue;
 use crate::limits::COMMAND_PLACEMENT_WAIT;
 use crate::records::change::{By, Change, json, now_text};
-use crate::records::deployments::{COMMAND_TYPE, end_watch, shared, tell, unshare};
+use crate::records::deployments::{COMMAND_TYPE, shared, tell, unshare};
 use crate::records::jobs::{tasks, template};
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
-use crate::records::{flynn, formations};
+use crate::records::{flynn, formations, verdicts};
 
 /// The id of an app's row of wanted services while a deployment has stopped their jobs.
 const WANTED_ID: &str = "deployment";
@@ -310,8 +310,9 @@ impl Act<'_> {
             } else if let Some(old) = old {
                 change = change.with(|txn| formations::remove(txn, &app, old));
             }
-            change = end_watch(&self.controller.store, change, &app.id)?;
-            change = change.with(|txn| match &watch {
+            change = verdicts::end(&self.controller.store, change, &app.id)?;
+            let (change, again) = verdicts::begin_again(&self.controller.store, change, &after, may_exit(release))?;
+            let change = change.with(|txn| match watch.as_ref().or(again.as_ref()) {
                 Some(watch) => WATCHED_DEPLOYMENTS.put_in(txn, &[app.id.as_str()], watch),
                 None => txn.delete(&WATCHED_DEPLOYMENTS.key(&[app.id.as_str()])),
             });
@@ -323,21 +324,19 @@ impl Act<'_> {
     }
 
     /// The watch over a deployment that has replaced a running, older release. The platform's own apps have their releases chosen
-    /// elsewhere, and a service without a restart policy may be meant to exit.
+    /// elsewhere.
     fn watch(&self, ended: &Deployment) -> Option<Watch> {
         let Subject { app, new: (new, _), old, .. } = self.subject;
         let (old, _) = old.as_ref()?;
         if !ended.progress.compares && ended.old_processes.values().all(|count| *count == 0) {
             return None;
         }
-        let mut containers = new.processes.values().filter_map(|spec| spec.container.as_ref());
-        let may_exit = containers.any(|container| container.restart != types::container::Restart::Always);
         let is_managed = app.is_system() || app.datastore().is_some();
-        let seconds = ended.rollout.watch_s.unwrap_or(WATCH_SECS);
+        let length_ms = verdicts::length_ms(ended);
         let is_forward = old.original_version() < new.original_version();
-        let is_watched = ended.error.is_none() && seconds > 0 && is_forward && !is_managed;
-        let until_ms = os::clock::wall().unix_millis() + u64::from(seconds) * 1_000;
-        is_watched.then(|| Watch { deployment: ended.id.clone(), until_ms, may_exit })
+        let is_watched = ended.error.is_none() && length_ms > 0 && is_forward && !is_managed;
+        let until_ms = os::clock::wall().unix_millis() + length_ms;
+        is_watched.then(|| Watch { deployment: ended.id.clone(), until_ms, may_exit: may_exit(new) })
     }
 
     /// The old formation is as it was; nothing is asked for of the new release any more.
@@ -359,4 +358,10 @@ impl Act<'_> {
         log::warn!(deployment:% = after.id, app:% = after.app; "deployment failed; the old release serves");
         Ok(after)
     }
+}
+
+/// A service without a restart policy may be meant to exit.
+fn may_exit(release: &Release) -> bool {
+    let mut containers = release.processes.values().filter_map(|spec| spec.container.as_ref());
+    containers.any(|container| container.restart != types::container::Restart::Always)
 }

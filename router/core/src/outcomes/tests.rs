@@ -104,13 +104,13 @@ fn million_paths_and_many_releases_use_bounded_memory() {
     assert_eq!((counts.paths.len(), counts.total(PathCounts::requests)), (REJECTED_PATHS_MAX + 2, 1_000_001));
     assert_eq!(counts.paths["/checkout"].served, 1);
 
-    for number in 1..=400 {
+    for number in 1..=600 {
         let job = backend(&format!("app-{}", number % 100), number);
         let now = Instant::START.after(Duration::from_secs(number.into()));
         (0..300).for_each(|path| outcomes.record(now, &job, &answered(&format!("/{}/a", word(path)), 200)));
     }
     assert_eq!(outcomes.releases.len(), 100 * RELEASES_MAX + 1);
-    assert!(!outcomes.releases.contains_key(&release(100)) && outcomes.releases[&release(400)].paths.len() > PATHS_MIN);
+    assert!(!outcomes.releases.contains_key(&release(100)) && outcomes.releases[&release(600)].paths.len() > PATHS_MIN);
     assert!(outcomes.paths <= ALL_PATHS_MAX + outcomes.releases.len() * (PATHS_MIN + 1));
     outcomes.forget_all_but(&[web.service].into());
     assert_eq!(outcomes.paths, REJECTED_PATHS_MAX + 2);

@@ -40,15 +40,17 @@ pub(super) struct Settings {
 
 /// `wanted` has each deployment, with whether its settings are read too.
 pub(super) fn take(controller: &Controller, wanted: &[(Deployment, bool)]) -> Survey {
-    let releases = wanted.iter().flat_map(|(record, _)| record.old_release.iter().chain([&record.new_release]));
+    let releases = wanted
+        .iter()
+        .flat_map(|(record, _)| record.old_release.iter().chain([&record.new_release]).chain(baseline(record)));
     let answers = counts(controller, &releases.cloned().collect());
     let mut survey = BTreeMap::new();
     for (record, needs_settings) in wanted {
         let mut routers = BTreeMap::new();
         for (router, counts) in &answers {
             let of = |release: Option<&ReleaseId>| release.and_then(|id| counts.get(id)).cloned().unwrap_or_default();
-            let counts = RouterCounts { old: of(record.old_release.as_ref()), new: of(Some(&record.new_release)) };
-            routers.insert(router.clone(), counts);
+            let (old, new) = (of(record.old_release.as_ref()), of(Some(&record.new_release)));
+            routers.insert(router.clone(), RouterCounts { old, new, baseline: of(baseline(record)) });
         }
         let read = || -> Result<Found, ApiError> {
             let settings = if *needs_settings { Some(settings(controller, record)?) } else { None };
@@ -62,6 +64,12 @@ pub(super) fn take(controller: &Controller, wanted: &[(Deployment, bool)]) -> Su
         }
     }
     Survey(survey)
+}
+
+/// A canary has none: it is compared with the release that serves beside it.
+fn baseline(record: &Deployment) -> Option<&ReleaseId> {
+    let interrupted = record.progress.interrupts.as_ref()?;
+    record.progress.share.is_none().then_some(&interrupted.baseline)
 }
 
 /// The counts of each router that responds, by its socket.
@@ -114,6 +122,7 @@ fn settings(controller: &Controller, record: &Deployment) -> Result<Settings, Ap
             accepts_worse: record.rollout.accept_worse,
             has_outside_database,
             migrates: record.progress.command.is_some(),
+            is_watched_again: record.progress.is_watched_again,
         },
         is_sticky: routes::of_app(store, &app)?.iter().any(|route| route.sticky),
     })
