@@ -73,7 +73,8 @@ pub(crate) fn with_launcher(kind: String) -> (String, Vec<String>) {
 pub(crate) fn shown_commands(commands: &Map, secrets: &Secrets) -> String {
     let mut text = String::new();
     for (kind, command) in commands {
-        let line = format!("{kind}: {}\n", os::text::printable(&secrets.mask(command), SHOWN_COMMAND_CHARS_MAX));
+        let command = types::secret::mask_credentials(&secrets.mask(command));
+        let line = format!("{kind}: {}\n", os::text::printable(&command, SHOWN_COMMAND_CHARS_MAX));
         if text.len() + line.len() <= SHOWN_COMMANDS_BYTES_MAX {
             text.push_str(&line);
         }

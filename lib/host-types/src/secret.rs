@@ -49,6 +49,12 @@ pub fn mask(text: &str, env: &Map) -> String {
     mask_all(text, &secrets(env))
 }
 
+/// A command line without the arguments that look like credentials.
+#[must_use]
+pub fn mask_credentials(command: &str) -> String {
+    mask_all(command, &Map::from([("hidden".into(), public::credentials_in(command).join("\n"))]))
+}
+
 /// The variables that may be secrets. Of a command, only the credentials remain, one in each line.
 ///
 /// A value counts as a secret unless it is known to be a setting, such as `NODE_ENV=production`.
@@ -197,9 +203,19 @@ mod tests {
             "curl -u ann:swordfish example.com",
             "curl 'https://example.com/?a=1&token=swordfish'",
             "git clone https://swordfish@example.com/a.git",
+            "mysql -pswordfish app",
+            "redis-cli -a swordfish ping",
+            "DB_PW=swordfish serve -p 808080",
         ] {
             let masked = mask(command, &env(&[("SLIPWAY_BUILD_COMMAND", command)]));
             assert_eq!(masked, command.replace("swordfish", "[SLIPWAY_BUILD_COMMAND]"));
+        }
+        for form in ["serve --password '@' && log", "serve --token=\"@\"; log", "KEY='@' serve", "curl -u 'ann:@' host"]
+        {
+            for password in ["Xy7&kLm9pQ", "a b;c?d e", "correct horse battery"] {
+                let command = form.replace('@', password);
+                assert_eq!(mask_credentials(&command), form.replace('@', "[hidden]"));
+            }
         }
         let command = "serve f47ac10b58cc4372a5670e02";
         assert_eq!(mask(command, &env(&[("SLIPWAY_START_COMMAND", command)])), "serve [SLIPWAY_START_COMMAND]");

@@ -96,6 +96,59 @@ pub(super) fn credentials_in(command: &str) -> Vec<&str> {
         }
         previous = word;
     }
-    found.retain(|part| !part.starts_with('$'));
+    found.extend(secret_arguments(command));
+    found.retain(|part| !part.starts_with('$') && !is_mask(part));
     found
+}
+
+/// Whether a value has been replaced by its name already.
+fn is_mask(part: &str) -> bool {
+    let name = part.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    name.is_some_and(|name| name.chars().all(|character| character.is_ascii_uppercase() || character == '_'))
+}
+
+/// The values of the options and variables that take a password, with any punctuation and spaces within their quotes.
+fn secret_arguments(command: &str) -> Vec<&str> {
+    let is_label = |name: &str| {
+        let name = name.to_ascii_lowercase();
+        is_name_of_secret(&name) || name.rsplit(['_', '-']).next() == Some("pw")
+    };
+    let runs = |programs: &[&str]| programs.iter().any(|program| command.contains(program));
+    let (mut found, mut previous) = (Vec::new(), "");
+    for word in shell_words(command) {
+        let is_option = previous.starts_with('-') && !previous.contains('=');
+        if (is_option && is_label(previous)) || (previous == "-a" && runs(&["redis-", "valkey-"])) {
+            found.push(word);
+        } else if previous == "-u" || previous == "--user" {
+            found.extend(word.split_once(':').map(|(_, password)| password));
+        } else if let Some(password) = word.strip_prefix("-p")
+            && runs(&["mysql", "mariadb"])
+        {
+            found.push(password);
+        } else if let Some((name, value)) = word.split_once('=')
+            && is_label(name)
+            && !name.contains(['?', ' '])
+        {
+            found.push(value);
+        }
+        previous = word;
+    }
+    found.into_iter().map(|word| word.trim_matches(['\'', '"'])).collect()
+}
+
+/// The words of a command line, with their quotes.
+fn shell_words(command: &str) -> impl Iterator<Item = &str> {
+    let (mut quote, mut is_escaped) = (None, false);
+    let is_separator = move |character: char| {
+        match (quote, character) {
+            _ if is_escaped => is_escaped = false,
+            (None | Some('"'), '\\') => is_escaped = true,
+            (None, '\'' | '"') => quote = Some(character),
+            (None, _) => return character.is_whitespace() || "&;|".contains(character),
+            (Some(open), _) if open == character => quote = None,
+            (Some(_), _) => {}
+        }
+        false
+    };
+    command.split(is_separator).filter(|word| !word.is_empty())
 }
