@@ -29,6 +29,9 @@ const APPS_MAX: usize = 16_384;
 /// The least time between two notices that a log is sampled, and between two warnings about failed writes.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The interval at which the logs without new lines are closed, so that the retention can delete them.
+const IDLE_INTERVAL: Duration = Duration::from_secs(20);
+
 /// The writer of all request logs of one router.
 #[derive(Debug)]
 pub struct RequestLogs {
@@ -40,6 +43,7 @@ pub struct RequestLogs {
     apps: BTreeMap<Vec<u8>, AppLog>,
     rng: Rng,
     warning_at: Instant,
+    swept_at: Instant,
 }
 
 #[derive(Debug)]
@@ -48,6 +52,7 @@ struct AppLog {
     writer: Option<Writer>,
     sampler: Sampler,
     notice_at: Instant,
+    used_at: Instant,
     /// The records that are not written yet.
     records: Vec<u8>,
 }
@@ -73,6 +78,7 @@ impl RequestLogs {
             apps: BTreeMap::new(),
             rng,
             warning_at: Instant::START,
+            swept_at: Instant::START,
         }))
     }
 
@@ -80,6 +86,10 @@ impl RequestLogs {
     pub fn push(&mut self, now: Instant, wall_ms: u64, mut bytes: &[u8]) {
         if self.apps.len() >= APPS_MAX {
             self.apps.clear();
+        }
+        if now.since(self.swept_at) >= IDLE_INTERVAL {
+            self.swept_at = now;
+            self.apps.retain(|_, app| now.since(app.used_at) < IDLE_INTERVAL);
         }
         let mut changed = Vec::new();
         while let Some(end) = memchr(b'\n', bytes) {
@@ -120,10 +130,18 @@ impl RequestLogs {
             Some(app) => app,
             None => {
                 let Some(log) = parse_app(id).map(|app| self.logs.request_log(&self.router, &app)) else { return };
-                let app = AppLog { log, writer: None, sampler: Sampler::new(now), notice_at: now, records: Vec::new() };
+                let app = AppLog {
+                    log,
+                    writer: None,
+                    sampler: Sampler::new(now),
+                    notice_at: now,
+                    used_at: now,
+                    records: Vec::new(),
+                };
                 self.apps.entry(id.to_vec()).or_insert(app)
             }
         };
+        app.used_at = now;
         let Some(weight) = app.sampler.admit(now, fields.len() as u64 + RECORD_OVERHEAD, &mut self.rng) else { return };
         if app.records.is_empty() {
             changed.push(id.to_vec());

@@ -204,7 +204,9 @@ impl Logs {
                 let Ok(file) = segments::path(dir, number).metadata() else { continue };
                 modified_ms =
                     modified_ms.max(u64::try_from(file.mtime()).unwrap_or(0).saturating_add(1).saturating_mul(1_000));
-                let is_open = numbers.last() == Some(&number) && !log.has_ended();
+                // A router's shim closes the request log of an idle app.
+                let is_idle = log.is_request_log && modified_ms < oldest_ms;
+                let is_open = numbers.last() == Some(&number) && !log.has_ended() && !is_idle;
                 stored.push(Stored {
                     log: index,
                     number,

@@ -62,15 +62,16 @@ fn requests_are_read_once_from_old_current_and_replaced_routers() {
     let old = host.job("h-a", "router", "web");
     host.write(&old, 1, &[format!("1 eF {}", line("a1", "/old", "").trim_end())]);
     assert!(RequestLogs::open(&host.logs, &old.job, Rng::new(1)).unwrap().is_none());
-    let [replaced, _] = [("h-b", 2, "/replaced"), ("h-c", 3, "/current")].map(|(job, time, path)| {
-        let (log, mut requests) = host.router(job);
-        let text = [line("a1", path, ""), line("a12", "/other", ""), line("-", "/", ""), line("../a1", "/", "")];
-        host.write(&log, 1, &[format!("{time} eF {}", text[0].trim_end())]);
-        for piece in text.concat().as_bytes().chunks(7) {
-            requests.push(Instant::START, host.start_ms + time, piece);
-        }
-        log
-    });
+    let [(replaced, _), (_, mut current)] =
+        [("h-b", 2, "/replaced"), ("h-c", 3, "/current")].map(|(job, time, path)| {
+            let (log, mut requests) = host.router(job);
+            let text = [line("a1", path, ""), line("a12", "/other", ""), line("-", "/", ""), line("../a1", "/", "")];
+            host.write(&log, 1, &[format!("{time} eF {}", text[0].trim_end())]);
+            for piece in text.concat().as_bytes().chunks(7) {
+                requests.push(Instant::START, host.start_ms + time, piece);
+            }
+            (log, requests)
+        });
     let expected = ["path=/old", "path=/replaced", "path=/current"];
     assert_eq!(host.paths(), expected);
     assert_eq!(host.logs.apps_with_requests().unwrap().len(), 2);
@@ -86,7 +87,9 @@ fn requests_are_read_once_from_old_current_and_replaced_routers() {
 
     let next_year_ms = host.start_ms + 365 * 86_400_000;
     host.logs.trim_to(&LogRetention::default(), u64::MAX, next_year_ms, &|| false).unwrap();
-    assert_eq!(host.paths(), ["path=/current"]);
+    assert!(host.paths().is_empty());
+    current.push(Instant::START.after(Duration::from_secs(60)), host.start_ms + 4, line("a1", "/later", "").as_bytes());
+    assert_eq!(host.paths(), ["path=/later"]);
     assert_eq!(host.logs.request_logs(&"a1".parse().unwrap()).unwrap().len(), 1);
 }
 
