@@ -25,6 +25,9 @@ const BUCKET_BITS: u32 = 5;
 /// The weight of a request that was not sampled.
 const ONE_REQUEST: u64 = 1_000;
 
+/// The paths in one directory that may each have a handler of their own. More are taken for pages with names.
+const SIBLINGS_MAX: usize = 50;
+
 /// The property by which requests are grouped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -179,6 +182,25 @@ impl Sums {
     }
 }
 
+/// Sum the paths of a crowded directory, such as articles, as `DIRECTORY/*`. One with a tenth of their time stays apart.
+fn join_named_pages(groups: BTreeMap<String, Sums>) -> BTreeMap<String, Sums> {
+    let directory = |name: &str| name.rsplit_once('/').map_or("", |(directory, _)| directory).to_owned();
+    let mut directories = BTreeMap::<String, (usize, u64)>::new();
+    for (name, sums) in &groups {
+        let (paths, time_us) = directories.entry(directory(name)).or_default();
+        *paths += 1;
+        increase(time_us, sums.time_us);
+    }
+    let mut joined = BTreeMap::<String, Sums>::new();
+    for (name, sums) in groups {
+        let directory = directory(&name);
+        let (paths, time_us) = directories[&directory];
+        let is_one_of_many = directory.starts_with('/') && paths > SIBLINGS_MAX && sums.time_us <= time_us / 10;
+        joined.entry(if is_one_of_many { directory + "/*" } else { name }).or_default().add(&sums);
+    }
+    joined
+}
+
 fn increase(sum: &mut u64, more: u64) {
     *sum = sum.saturating_add(more);
 }
@@ -246,7 +268,7 @@ impl Table {
     pub fn rank(self, limit: usize) -> RequestBreakdown {
         let mut other = self.other;
         let mut total = other.clone();
-        let mut groups = Vec::from_iter(self.groups);
+        let mut groups = Vec::from_iter(join_named_pages(self.groups));
         groups.sort_by_key(|(_, sums)| Reverse((sums.time_us, sums.requests)));
         for (rank, (_, sums)) in groups.iter().enumerate() {
             total.add(sums);

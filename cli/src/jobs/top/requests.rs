@@ -7,7 +7,7 @@ use api::breakdown::{Grouping, RequestBreakdown, RequestGroup};
 use api::controller as endpoints;
 use clap::Args;
 use os::clock::WallTime;
-use types::units;
+use types::{ApiError, Code, units};
 
 use crate::jobs::metrics::latency;
 use crate::support::context::Context;
@@ -61,6 +61,12 @@ pub(super) fn show(context: &Context, options: &Options) -> Result<()> {
         term::out(&format!("Requests to {} since {first:.19} UTC", app.name));
         let key = if breakdown.by == Grouping::Path { "PATH" } else { "CLIENT" };
         term::table(&[key, "REQUESTS", "4XX", "5XX", "P50", "P95", "MAX", "TIME", "SHARE"], &rows(&breakdown));
+    } else if !breakdown.missing.is_empty() {
+        let hosts = Vec::from_iter(breakdown.missing.iter().map(ToString::to_string)).join(", ");
+        let error = ApiError::retryable(Code::Unavailable, format!("the request logs of {hosts} could not be read"));
+        return Err(error
+            .hint("try a shorter period with --since; `slipway status` shows whether the hosts are up")
+            .into());
     } else {
         let period = term::duration(Duration::from_secs(range_s.into()));
         term::note(&format!("no request to {} was logged in the last {period}; --since looks further back", app.name));

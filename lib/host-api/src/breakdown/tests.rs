@@ -29,6 +29,16 @@ fn slow_path_ranks_first_among_fifty_on_three_hosts() {
 }
 
 #[test]
+fn pages_with_names_are_one_group_apart_from_a_slow_one() {
+    let mut table = Table::default();
+    (0..100).for_each(|page| table.count(format!("/posts/title-{page}"), &request(200, 100)));
+    (0..50).for_each(|handler| table.count(format!("/api/verb-{handler}"), &request(200, 100)));
+    table.count("/posts/search".to_owned(), &request(200, 2_000));
+    let groups = Vec::from_iter(table.rank(3).groups.into_iter().map(|group| (group.name, group.requests)));
+    assert_eq!(groups, [("/posts/*".into(), 100), ("/posts/search".into(), 1), ("/api/verb-0".into(), 1)]);
+}
+
+#[test]
 fn million_paths_use_bounded_memory_and_hide_no_busy_one() {
     let mut table = Table::default();
     for turn in 0..1_000_000 {
