@@ -146,6 +146,11 @@ pub trait Appliance: Send + 'static {
         Err(Error::Unsupported("provide that report"))
     }
 
+    /// End a session of the app. Returns its id as the only row, or no row if there is no such session.
+    fn end_session(&mut self, _id: u32) -> Result<Rows> {
+        Err(Error::Unsupported("end a session"))
+    }
+
     /// Return the rows of a summary about space that could be freed.
     fn waste(&mut self, _view: &View) -> Result<Rows> {
         Ok(Rows::default())

@@ -314,6 +314,10 @@ impl Appliance for Mysql {
         })
     }
 
+    fn end_session(&mut self, id: u32) -> Result<Rows> {
+        checks::end_session(&mut self.server, id)
+    }
+
     fn sample(&mut self) -> Result<Sample> {
         checks::sample(&mut self.server)
     }

@@ -378,6 +378,10 @@ impl Appliance for Postgres {
         statements::slow(&self.site, &mut self.server, period_s)
     }
 
+    fn end_session(&mut self, id: u32) -> Result<Rows> {
+        checks::end_session(&mut self.server, id)
+    }
+
     fn waste(&mut self, view: &View) -> Result<Rows> {
         waste::rows(&self.site, &mut self.server, view)
     }

@@ -72,6 +72,10 @@ pub fn run_tool<A: Appliance>(options: Options, tool: Tool) -> Result<Rows> {
             Some(period_s) => appliance.slow_statements(period_s),
             None => appliance.inspect(tool),
         },
+        Tool::EndSession => match std::env::var(Tool::SESSION_VARIABLE).ok().and_then(|text| text.parse().ok()) {
+            Some(id) => appliance.end_session(id),
+            None => Err(Error::Unsupported("end a session without its id")),
+        },
         Tool::ClearTraces if view.wanted.temporary => appliance.inspect(tool),
         Tool::ClearTraces => Err(Error::Unsupported("have its traces cleared, except in a preview")),
         Tool::Summary => {

@@ -259,7 +259,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway mysql dump > dump.sql", "tables, views, triggers, routines and events"),
     ("slipway mysql restore < dump.sql", "from mysqldump or mariadb-dump"),
     ("slipway mysql restore --at 2026-03-01T14:30:00Z", "return to the last backup before the mistake"),
-    ("slipway mysql top", "end one with KILL in the console"),
+    ("slipway mysql top --kill 412", "end that session"),
     ("slipway mysql upgrade", "after `slipway stack update`"),
     ("slipway mysql info", "status, size and backups"),
     ("slipway mysql logs", "its log"),

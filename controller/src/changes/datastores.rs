@@ -60,8 +60,11 @@ pub(crate) fn undo_resize(
     Ok(datastores::want(change, &wanted))
 }
 
-/// A moment that has been, in milliseconds since 1970.
+/// A moment that has been, or `now`, in milliseconds since 1970.
 pub(crate) fn moment(field: &str, text: &str) -> Result<u64, ApiError> {
+    if text == "now" {
+        return Ok(os::clock::wall().unix_millis());
+    }
     let time = calendar::moment::parse(text).map_err(|error| ApiError::invalid(field, &error.to_string()))?.time;
     if time > os::clock::wall() {
         return Err(ApiError::invalid(field, &format!("must be a time in the past, and is {time}")));

@@ -526,7 +526,8 @@ endpoints! {
     /// `app-admin`. With the query `before_dump` or `before_load` no tool runs: it announces a dump for the audit log, or the load of one,
     /// which a protected app refuses. With `before_restore`, a time, the tool runs only if a restore to that time would be admitted.
     /// The query `since`, a duration of up to a day, limits the tool `slow` to that period, and adds the column `since`.
-    DATASTORE_TOOL: post "/providers/:provider/resources/:resource/datastore/tool" ["before_dump" "before_load" "before_restore" "since"], Needs::Some(Role::AppRead), Tool => Rows,
+    /// The tool `end-session` needs the query `session`.
+    DATASTORE_TOOL: post "/providers/:provider/resources/:resource/datastore/tool" ["before_dump" "before_load" "before_restore" "since" "session: integer"], Needs::Some(Role::AppRead), Tool => Rows,
         risks(Risk::Dump, "ran a tool on the database of {app}");
     /// List the additional logins of a PostgreSQL datastore, with their URLs.
     DATASTORE_LOGINS: get "/providers/:provider/resources/:resource/datastore/logins", Needs::Some(Role::AppAdmin), () => Vec<DatastoreLogin>,

@@ -55,6 +55,8 @@ pub struct Sample {
     pub sessions: Vec<Session>,
     /// The age of the oldest transaction or multixact ID that is not frozen.
     pub xid_age: u64,
+    /// The database that has it, unless that is the app's usual one.
+    pub oldest_database: Option<String>,
     /// The bytes of keys.
     pub memory: Usage,
     /// The keys that the eviction policy may remove, of all keys.
@@ -92,7 +94,13 @@ fn wraparound(sample: &Sample) -> Option<Wraparound> {
         return None;
     }
     let holders = sample.sessions.iter().filter(|one| one.work != Work::Platform && one.xid_age >= sample.xid_age / 2);
-    Some(Wraparound { percent: rounded(percent), session: holders.max_by_key(|one| one.xid_age).map(|one| one.id) })
+    let session = holders.max_by_key(|one| one.xid_age).map(|one| one.id);
+    Some(Wraparound { percent: rounded(percent), session, database: sample.oldest_database.as_deref().map(plain) })
+}
+
+fn plain(name: &str) -> String {
+    let plain = name.chars().map(|character| if IntegerKey::is_plain(character) { character } else { '?' });
+    String::from_iter(plain.take(NAME_CHARS_MAX))
 }
 
 /// The keys to report, in a form of bounded size.
@@ -103,10 +111,10 @@ pub fn low_keys(mut keys: Vec<IntegerKey>) -> Vec<IntegerKey> {
     keys.truncate(KEYS_MAX);
     for key in &mut keys {
         key.percent = rounded(key.percent.into());
+        key.has_more_columns = key.columns.len() > COLUMNS_MAX;
         key.columns.truncate(COLUMNS_MAX);
         for name in key.columns.iter_mut().flatten().chain(key.sequence.iter_mut().flatten()) {
-            let plain = name.chars().map(|character| if IntegerKey::is_plain(character) { character } else { '?' });
-            *name = String::from_iter(plain.take(NAME_CHARS_MAX));
+            *name = plain(name);
         }
     }
     keys

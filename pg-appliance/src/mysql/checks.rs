@@ -1,5 +1,6 @@
 //! Measures sessions and `AUTO_INCREMENT` columns.
 
+use api::controller::Rows;
 use pg_appliance_core::checks::{Sample, Usage};
 use types::datastore::IntegerKey;
 
@@ -23,6 +24,15 @@ pub(super) fn sample(server: &mut Server) -> Result<Sample> {
     Ok(Sample { connections: Usage { used: number(&used)?, limit: number(&limit)? }, sessions, ..Sample::default() })
 }
 
+pub(super) fn end_session(server: &mut Server, id: u32) -> Result<Rows> {
+    let own = server
+        .query(&format!("select id from information_schema.processlist where id = {id} and user regexp '^u[0-9]+$'"))?;
+    if !own.rows.is_empty() {
+        server.query(&format!("kill {id}"))?;
+    }
+    Ok(own)
+}
+
 pub(super) fn fullest_key(server: &mut Server) -> Result<Option<IntegerKey>> {
     let Some(row) = server.query(include_str!("fullest_key.sql"))?.rows.pop() else { return Ok(None) };
     let [schema, table, column, is_unsigned, percent] = columns(row)?;
@@ -36,9 +46,9 @@ pub(super) fn fullest_key(server: &mut Server) -> Result<Option<IntegerKey>> {
     ))?;
     let mut key = IntegerKey {
         percent: number(&percent)?,
-        sequence: None,
         columns: vec![[schema, table, column]],
         is_unsigned: is_unsigned == "1",
+        ..IntegerKey::default()
     };
     figures::add_columns(&mut key, referring)?;
     Ok(Some(key))

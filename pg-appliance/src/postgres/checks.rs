@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use api::controller::Rows;
 use os::file::Durability;
 use pg_appliance_core::checks::{Sample, Usage};
 use types::datastore::IntegerKey;
@@ -9,7 +10,7 @@ use types::datastore::IntegerKey;
 use super::APP;
 use super::server::Server;
 use super::sql::Session;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, refused};
 use crate::figures::{self, number};
 use crate::site::Site;
 
@@ -24,13 +25,27 @@ const FAILED: &str = "current/checksum-failed";
 const INTACT: &str = "current/checksum-intact";
 
 pub(super) fn sample(server: &mut Server) -> Result<Sample> {
-    let [used, limit, xid_age] = server.row(include_str!("sql/usage.sql"))?;
+    let [used, limit, xid_age, oldest_database] = server.row(include_str!("sql/usage.sql"))?;
     Ok(Sample {
         connections: Usage { used: number(&used)?, limit: number(&limit)? },
         sessions: figures::sessions(server.query(include_str!("sql/activity.sql"))?)?,
         xid_age: number(&xid_age)?,
+        // The app cannot vacuum the server's own databases. Autovacuum does, once nothing holds it back.
+        oldest_database: Some(oldest_database)
+            .filter(|name| ![APP, "postgres", "template0", "template1"].contains(&name.as_str())),
         ..Sample::default()
     })
+}
+
+pub(super) fn end_session(server: &mut Server, id: u32) -> Result<Rows> {
+    let own = server.query(&format!(
+        "select pid from pg_stat_activity where pid = {id} and backend_type = 'client backend' \
+         and usename not in ('postgres', 'replicator')"
+    ))?;
+    if !own.rows.is_empty() && server.row(&format!("select pg_terminate_backend({id}, 5000)"))? != ["t"] {
+        return Err(refused("the database", format!("session {id} was told to end, but has not done so within 5 s")));
+    }
+    Ok(own)
 }
 
 /// The fullest key of the app's database. Other databases are left alone, because a session would keep test runners from

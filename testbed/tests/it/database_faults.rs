@@ -159,10 +159,16 @@ fn postgres_blocked(shop: &Shop) {
         "count(*) = 1 from pg_stat_activity where state = 'idle in transaction' and backend_xid is not null",
     );
     let _waiter = shop.psql(&format!("update stock set count = count + 1, note = '{SECRET}';"));
+    shop.await_sql("count(*) = 1 from pg_stat_activity where wait_event_type = 'Lock'");
+    // No client can connect any more.
+    let _crowd = Vec::from_iter((0..45).map(|_| shop.psql("select;")));
     let command = shop.named(Fault::DatastoreBlocked, "warning", "behind the idle session");
+    has(&shop.shell("slipway pg psql --app shop -- -c 'select 1'").failed(), "connection slots");
+    has(&shop.database.ask(&shop.host, &["top"]), " connections from ");
+    has(&shop.database.pg(&shop.host, &["top", "--kill", "1"]).failed(), "none of the app's sessions");
     has(&shop.database.ask(&shop.host, &["info"]), "(datastore_blocked)");
     shop.remedy(Fault::DatastoreBlocked, &command);
-    assert_eq!(shop.sql("select count from stock"), "1\n");
+    shop.await_sql("count = 1 from stock");
 }
 
 fn postgres_old_transaction(shop: &Shop) {
@@ -186,11 +192,12 @@ fn postgres_key(shop: &Shop) {
 
 /// A billion transactions would take hours, so the catalog is given the age that they would leave.
 fn postgres_wraparound(shop: &Shop) {
-    shop.sql("create table unfrozen as select 1 as n");
+    shop.sql("create database reports");
+    let _ = shop.shell("slipway pg psql --app shop -- -c '\\c reports' -c 'create table unfrozen ()'").ok();
     let as_superuser = |statements: &str| {
         let socket = "/proc/$(pgrep -of '^[^ ]*/postgres --config-file')/root/dev/shm/current";
         let _ = shop
-            .shell(&format!("psql -X -v ON_ERROR_STOP=1 -h {socket} -U postgres app <<'END'\n{statements}\nEND"))
+            .shell(&format!("psql -X -v ON_ERROR_STOP=1 -h {socket} -U postgres reports <<'END'\n{statements}\nEND"))
             .ok();
     };
     as_superuser("alter system set autovacuum = off; select pg_reload_conf();");
@@ -198,7 +205,7 @@ fn postgres_wraparound(shop: &Shop) {
     let old = "((pg_current_xact_id()::text::bigint + 4294967296 - 1200000000) % 4294967296)::text::xid";
     as_superuser(&format!(
         "update pg_class set relfrozenxid = {old} where relname = 'unfrozen';
-        update pg_database set datfrozenxid = {old} where datname = 'app';"
+        update pg_database set datfrozenxid = {old} where datname = 'reports';"
     ));
     let command = shop.named(Fault::DatastoreWraparound, "warning", "has used 55 % of its transaction IDs");
     shop.remedy(Fault::DatastoreWraparound, &command);
@@ -349,6 +356,19 @@ fn mysql_blocked(shop: &Shop) {
     }
 }
 
+fn mysql_restore(shop: &Shop) {
+    shop.mysql("create table loaded (id int)");
+    let mut command = shop.host.command(&shell::binary());
+    command.args(["--app", "shop", "mysql", "restore", "--yes"]);
+    let mut load =
+        Client::start(&mut command, &format!("lock tables loaded write;\n{}", "do sleep(0.5);\n".repeat(600)));
+    drop(load.0.stdin.take());
+    shop.await_mysql("select count(*) from information_schema.processlist where info like 'do sleep%'", "1");
+    let _waiter = shop.mysql_session("", "select * from loaded;");
+    let command = shop.named(Fault::DatastoreBlocked, "info", "during a dump");
+    shop.remedy(Fault::DatastoreBlocked, &command);
+}
+
 fn mysql_old_transaction(shop: &Shop) {
     let _forgotten = shop.mysql_session("start transaction with consistent snapshot;", "");
     let command = shop.named(Fault::DatastoreOldTransaction, "info", "has been idle in a transaction");
@@ -379,6 +399,7 @@ fn mysql_connections(shop: &Shop) {
 fn cluster_mysql_faults_are_named_and_their_remedies_work() {
     Shop::start("mysql", "MYSQL_URL").run(&[
         ("blocked", mysql_blocked),
+        ("restore", mysql_restore),
         ("old transaction", mysql_old_transaction),
         ("key", mysql_key),
         ("connections", mysql_connections),

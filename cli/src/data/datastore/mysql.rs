@@ -37,7 +37,11 @@ enum MysqlVerb {
     #[command(hide = true)]
     Rollback(Rollback),
     /// Show the statements that are running
-    Top,
+    Top {
+        /// End this session instead, and roll its transaction back
+        #[arg(long, value_name = "ID")]
+        kill: Option<u32>,
+    },
     /// Restart it on the latest stack
     Upgrade,
     #[command(flatten)]
@@ -68,7 +72,8 @@ pub(crate) fn mysql(context: &Context, args: Mysql) -> Result<ExitCode> {
             return chosen.load_with(&logged_in(include_str!("mysql/restore.sh")), &load, passed);
         }
         MysqlVerb::Rollback(args) => chosen.rollback(&args),
-        MysqlVerb::Top => chosen.print(Tool::Sessions),
+        MysqlVerb::Top { kill: Some(id) } => chosen.end_session(id),
+        MysqlVerb::Top { kill: None } => chosen.print(Tool::Sessions),
         MysqlVerb::Upgrade => chosen.update(None),
         MysqlVerb::Any(verb) => chosen.any(*verb),
     }

@@ -48,7 +48,7 @@ enum PgVerb {
     },
     #[command(flatten)]
     Any(Verb),
-    /// Show active sessions and the locks that they wait for
+    /// Show active sessions with the locks that they wait for, and the number of idle ones
     Top {
         /// Show the statements with the most total time instead
         #[arg(long)]
@@ -56,6 +56,9 @@ enum PgVerb {
         /// Count only this recent period, up to 24h, such as 10m or 1h
         #[arg(long, value_name = "DURATION", requires = "slow")]
         since: Option<String>,
+        /// End this session instead, and roll its transaction back
+        #[arg(long, value_name = "PID", conflicts_with = "slow")]
+        kill: Option<u32>,
     },
     /// Restore the database to a point in time; `fork --at` restores a copy instead
     #[command(hide = true)]
@@ -127,8 +130,9 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
         PgVerb::Restore { at: None, consent, passed } => return restore(&chosen, consent, passed),
         PgVerb::Any(Verb::Set { settings }) => set(&chosen, settings),
         PgVerb::Any(verb) => chosen.any(verb),
+        PgVerb::Top { kill: Some(id), .. } => chosen.end_session(id),
         PgVerb::Top { since: Some(period), .. } => chosen.print_slow(&period),
-        PgVerb::Top { slow, since: None } => chosen.print(if slow { Tool::Slow } else { Tool::Sessions }),
+        PgVerb::Top { slow, .. } => chosen.print(if slow { Tool::Slow } else { Tool::Sessions }),
         PgVerb::Restore { at: Some(time), consent: Consent { yes }, .. } | PgVerb::Pitr { time, yes } => {
             restore_to(&chosen, &time, Consent { yes })
         }
@@ -139,10 +143,10 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
     .map(|()| ExitCode::SUCCESS)
 }
 
-/// Return to a point in time. `now` is the time of the confirmation, so that no commit is undone while the user reads it.
+/// Return to a point in time. The controller resolves `now`, since this machine's clock may be behind, and the app still writes.
 fn restore_to(chosen: &Chosen<'_>, typed: &str, consent: Consent) -> Result<()> {
     let is_now = typed == "now";
-    let mut time = if is_now { os::clock::wall() } else { moment(typed)? };
+    let time = if is_now { os::clock::wall() } else { moment(typed)? };
     chosen.check_may_restore()?;
     let latest_ms = chosen.reaches(time)?;
     if !consent.yes {
@@ -153,12 +157,9 @@ fn restore_to(chosen: &Chosen<'_>, typed: &str, consent: Consent) -> Result<()> 
         };
         confirm(&action, chosen.app.name.as_str())?;
     }
-    if is_now {
-        time = os::clock::wall();
-    }
     chosen.admit_restore(time)?;
     prepare_undo(chosen, latest_ms)?;
-    chosen.go_back(time, Some(os::clock::wall()))
+    chosen.go_back(if is_now { &typed } else { &time }, Some(os::clock::wall()))
 }
 
 /// Make the present data restorable. That needs a backup of the current epoch; the latest ended at `latest_ms`.

@@ -88,6 +88,10 @@ load_sql() {
         set -o pipefail
         for_any_server | as_one_transaction "$installed" "$allowed" | psql -d "$URL" -Xq -v ON_ERROR_STOP=1 --output=/dev/null
     ) || {
+        if ! grep -qa -m 1 '^-- PostgreSQL database dump' /tmp/head; then
+            echo 'its transaction was rolled back; any statements before a COMMIT of its own may have been applied' >&2
+            exit 1
+        fi
         echo 'nothing was changed; SQL replaces existing tables only if it is from `pg_dump --clean --if-exists`' >&2
         exit 1
     }

@@ -24,7 +24,7 @@ impl Chosen<'_> {
     }
 
     /// Go back to a time. `kept_at` is the latest time that the archive has of the present data, if this is to be undoable.
-    pub(super) fn go_back(&self, time: WallTime, kept_at: Option<WallTime>) -> Result<()> {
+    pub(super) fn go_back(&self, time: &dyn std::fmt::Display, kept_at: Option<WallTime>) -> Result<()> {
         let query: &[_] = if kept_at.is_some() { &[("back_up", "1")] } else { &[] };
         let restore = DatastoreChange::Restore(time.to_string());
         let view = self.change_with(&format!("Going back to {time}"), &restore, query)?;
@@ -130,6 +130,17 @@ impl Chosen<'_> {
         found.columns.truncate(column);
         found.rows.iter_mut().for_each(|row| row.truncate(column));
         self.print_rows(found)
+    }
+
+    pub(super) fn end_session(&self, id: u32) -> Result<()> {
+        let query = [("session", &*id.to_string())];
+        let ended =
+            self.controller.call_query(&endpoints::DATASTORE_TOOL, &path(&self.resource), &query, &Tool::EndSession)?;
+        if self.context.format == Format::Json {
+            return term::json(&ended);
+        }
+        term::note(&format!("ended session {id}; its transaction is rolled back"));
+        Ok(())
     }
 
     fn print_rows(&self, mut found: Rows) -> Result<()> {

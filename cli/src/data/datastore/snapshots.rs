@@ -167,7 +167,7 @@ impl Chosen<'_> {
             confirm(&format!("undoing all writes to {} since {time}", self.name()), self.app.name.as_str())?;
         }
         self.admit_restore(time)?;
-        self.go_back(time, self.prepare_undo(args.undo)?)
+        self.go_back(&time, self.prepare_undo(args.undo)?)
     }
 
     /// Run a client script that writes a dump to standard output.

@@ -362,18 +362,23 @@ pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<R
     }
     let role = match tool {
         Tool::Summary | Tool::Metrics | Tool::Backups | Tool::Histories | Tool::Key => Role::AppRead,
-        // Loading a dump begins with a backup.
-        Tool::Backup => Role::AppDeploy,
+        // Loading a dump begins with a backup, and the app's own login can end its sessions.
+        Tool::Backup | Tool::EndSession => Role::AppDeploy,
         _ => Role::AppAdmin,
     };
     let view = find(controller, call, role)?;
     let period_s = call.query("since").map(|text| period_s(tool, text)).transpose()?;
+    let session = call.query("session").and_then(|text| text.parse::<u32>().ok());
+    if tool == Tool::EndSession && session.is_none() {
+        return Err(ApiError::invalid("session", "must be the id of a session"));
+    }
     if tool == Tool::Key {
         permissions::need_cluster_admin(call.by(), "the key of the backups")?;
     }
     if role != Role::AppRead || tool == Tool::Key {
         let action = match tool {
             Tool::Backup => format!("backed up the database of {APP}"),
+            Tool::EndSession => format!("ended a session in the database of {APP}"),
             Tool::Key => format!("read the key of the backups of the database of {APP}"),
             _ => format!("ran the tool {} on the database of {APP}", json(&tool)),
         };
@@ -383,8 +388,15 @@ pub(crate) fn tool(controller: &Controller, call: &Call, tool: Tool) -> Result<R
     if let Some(period_s) = period_s {
         env.insert(Tool::PERIOD_VARIABLE.to_owned(), period_s.to_string());
     }
+    if let Some(session) = session {
+        env.insert(Tool::SESSION_VARIABLE.to_owned(), session.to_string());
+    }
     let rows = run(controller, &view, runner(&view, tool)?, tool, env)?
         .map_err(|why| Fault::DatastoreFailed.error(format!("{}: {why}", view.wanted.name)))?;
+    if let (Tool::EndSession, Some(session), []) = (tool, session, rows.rows.as_slice()) {
+        let error = ApiError::invalid("session", &format!("{session} is none of the app's sessions"));
+        return Err(error.hint("it may have ended; `top` lists the sessions"));
+    }
     if period_s.is_some() && !rows.columns.iter().any(|name| name == "since") {
         let error = datastores::not_now(&view, "has a primary that an older version of Slipway started");
         return Err(error.hint("upgrade every host, then run `slipway pg restart`"));

@@ -23,7 +23,9 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
             routed.flat_map(|(kind, _)| ["crash", "blocked"].map(|check| format!("{check}/{id}/{kind}"))),
         );
         let is_cause = |Found { condition, is_effect, .. }: &Found| {
-            let is_datastore = condition.id.starts_with("datastore/") && condition.subject.apps().any(|app| app == id);
+            // Other critical conditions of a datastore can last for weeks while it works.
+            let is_datastore =
+                condition.code == Fault::DatastoreNoPrimary && condition.subject.apps().any(|app| app == id);
             !is_effect && condition.severity == Critical && (is_datastore || causes.contains(&condition.id))
         };
         let cause = report.found.iter().find(|found| is_cause(found));

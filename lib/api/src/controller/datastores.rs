@@ -193,6 +193,8 @@ pub enum Tool {
     Checkpoint,
     /// In a preview, remove the original values that outlast a scrub command. Lists the databases that it has emptied.
     ClearTraces,
+    /// End one of the app's sessions. It needs none of the app's connections.
+    EndSession,
 }
 
 impl Tool {
@@ -201,6 +203,9 @@ impl Tool {
 
     /// The longest such period, in seconds.
     pub const PERIOD_S_MAX: u32 = 24 * 3_600;
+
+    /// The variable with the id of the session for [`Tool::EndSession`].
+    pub const SESSION_VARIABLE: &'static str = "TOOL_SESSION";
 }
 
 /// The stored record of a restore in place. The operation has the id of its datastore.

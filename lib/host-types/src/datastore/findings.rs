@@ -74,13 +74,16 @@ pub struct LongSession {
 }
 
 /// Transaction IDs that approach wraparound.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Wraparound {
     /// The share of the transaction or multixact IDs that is used.
     pub percent: u8,
     /// The session whose transaction keeps `VACUUM` from freeing them.
     pub session: Option<u64>,
+    /// The database with the oldest of them, unless it is `app`. Characters that are not plain are `?`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
 }
 
 /// A sequence or an `AUTO_INCREMENT` column.
@@ -94,6 +97,9 @@ pub struct IntegerKey {
     /// The schema, table and name of each column that holds its values and is narrower than `bigint`: the key's own
     /// first, and then those of foreign keys.
     pub columns: Vec<[String; 3]>,
+    /// Whether there are too many such columns to list them all.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub has_more_columns: bool,
     /// Whether the column is unsigned.
     pub is_unsigned: bool,
 }

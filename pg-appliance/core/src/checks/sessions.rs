@@ -94,7 +94,8 @@ fn root_of<'a>(waiter: &Session, sessions: &BTreeMap<u64, &'a Session>) -> Optio
 /// was left open, or else maintenance, or else the oldest.
 fn likely_holder(waiting_s: u32, sessions: &[Session]) -> Option<&Session> {
     let running = sessions.iter().filter(|session| session.waiting_s.is_none() && session.work != Work::Platform);
-    let older = running.filter(|session| session.open_s >= waiting_s.max(BLOCKED_S));
+    // The load of a dump keeps a table locked through many short transactions.
+    let older = running.filter(|session| session.open_s >= waiting_s.max(BLOCKED_S) || session.work == Work::Dump);
     older.max_by_key(|session| (session.idle_s >= BLOCKED_S, session.is_maintenance(), session.open_s))
 }
 

@@ -128,8 +128,8 @@ fn wraparound_names_a_session_only_if_it_holds_vacuum_back() {
         activity(&Activity::default(), &Sample { xid_age, sessions, ..Sample::default() }, 0).wraparound
     };
     assert_eq!(found(400_000_000, 400_000_000), None);
-    assert_eq!(found(1_200_000_000, 1_000), Some(Wraparound { percent: 55, session: None }));
-    assert_eq!(found(1_200_000_000, 1_100_000_000), Some(Wraparound { percent: 55, session: Some(7) }));
+    assert_eq!(found(1_200_000_000, 1_000), Some(Wraparound { percent: 55, session: None, database: None }));
+    assert_eq!(found(1_200_000_000, 1_100_000_000), Some(Wraparound { percent: 55, session: Some(7), database: None }));
 }
 
 #[test]
@@ -138,10 +138,10 @@ fn fullest_key_is_reported_with_plain_names_of_bounded_size() {
         percent,
         sequence: Some([name.into(), name.into()]),
         columns: vec![[name.into(), name.into(), name.into()]; 50],
-        is_unsigned: false,
+        ..IntegerKey::default()
     };
     assert_eq!(low_keys(vec![key(74, "a")]), []);
     let found = low_keys(vec![key(80, "a"), key(99, &"b'\n\u{e4}".repeat(99))]);
     let expected = key(95, &"b???".repeat(16));
-    assert_eq!(found, [IntegerKey { columns: expected.columns[..8].into(), ..expected }]);
+    assert_eq!(found, [IntegerKey { columns: expected.columns[..8].into(), has_more_columns: true, ..expected }]);
 }

@@ -21,11 +21,13 @@ load() {
     ! grep -aqE "$definer" /tmp/dump.sql || echo "left out: DEFINER clauses; views, triggers, routines and events get the app's user" >&2
     ! grep -aqE "$replication" /tmp/dump.sql || echo 'left out: the replication state of the source' >&2
 
+    # The checks of the database know a restore by this lock.
+    local mark="do get_lock('slipway_restore', 0)"
     set -o pipefail
     mariadb --defaults-file=/tmp/login.cnf --execute 'create database if not exists app'
     sed -E -e "s#$definer#\\1#" -e "\\#$database#s/.*//" \
         -e "/$replication/{" -e ':more' -e '/;\r?$/!{s/.*//;n;bmore' -e '}' -e 's/.*//' -e '}' /tmp/dump.sql |
-        mariadb --defaults-file=/tmp/login.cnf --binary-mode --database=app "$@" ||
+        mariadb --defaults-file=/tmp/login.cnf --binary-mode --database=app --init-command="$mark" "$@" ||
         fail 'the statements before that line were applied; load a corrected dump, or run the undo command above'
     echo 'Restored the dump'
 }

@@ -13,6 +13,9 @@ use crate::limits::{FULL_PERCENT_CRITICAL, LONG_HOLD_MS, RELEASE_COMMAND_S_MAX, 
 /// The last parts of the ids of the conditions that come from [`Activity`].
 const OF_ACTIVITY: [&str; 5] = ["connections", "blocked", "transaction", "wraparound", "memory"];
 
+/// The time for which a dump or a migration may use up the connections without an alert.
+const PILE_UP_S_MAX: u32 = 5 * 60;
+
 /// A datastore that apps use.
 struct Checked<'a> {
     view: &'a View,
@@ -84,18 +87,24 @@ impl Checked<'_> {
             let found = self.found("connections", Fault::DatastoreConnectionsLow, Warning, &evidence);
             let found = found.next(self.remedies.more_connections(limit, activity.memory_bytes));
             // Connections pile up behind a lock, which is reported within the longer hold time.
-            report.add(found.hold(LONG_HOLD_MS).effect_if(activity.blocker.is_some()));
+            let is_explained = activity
+                .blocker
+                .is_some_and(|blocker| self.severity_of(blocker) == Warning || blocker.seconds < PILE_UP_S_MAX);
+            report.add(found.hold(LONG_HOLD_MS).effect_if(is_explained));
         }
-        if let Some(wraparound) = activity.wraparound {
+        if let Some(wraparound) = &activity.wraparound {
             let percent = wraparound.percent;
             let mut evidence =
                 format!("{title} has used {percent} % of its transaction IDs, and refuses writes at 100 %");
+            if let Some(name) = &wraparound.database {
+                evidence += &format!("; the oldest is in the database {name}");
+            }
             if let Some(id) = wraparound.session {
                 evidence += &format!("; the transaction of session {id} keeps VACUUM from freeing them");
             }
             let severity = severity_at(percent, WRAPAROUND_PERCENT_CRITICAL);
             let found = self.found("wraparound", Fault::DatastoreWraparound, severity, &evidence);
-            report.add(found.next(self.remedies.vacuum(wraparound.session)));
+            report.add(found.next(self.remedies.vacuum(wraparound)));
         }
         if let Some(percent) = activity.memory_percent {
             let evidence = format!("{title} has used {percent} % of its memory for keys, and refuses writes at 100 %");

@@ -3,7 +3,7 @@
 //! Tenants choose the names of tables, and an operator may paste a command into a shell. A name therefore gets into a
 //! command only if it has no character that a shell or SQL would interpret.
 
-use types::datastore::{Datastore, IntegerKey, Kind, LongSession, PostgresSpec};
+use types::datastore::{Datastore, IntegerKey, Kind, LongSession, PostgresSpec, Wraparound};
 use types::units::format_limit;
 
 /// The greatest value of the setting `max_connections`.
@@ -60,13 +60,6 @@ impl<'a> Remedies<'a> {
         )
     }
 
-    fn termination(&self, id: u64) -> String {
-        match self.wanted.kind {
-            Kind::Mysql => format!("kill {id}"),
-            Kind::Postgres | Kind::Redis => format!("select pg_terminate_backend({id}, 5000)"),
-        }
-    }
-
     pub(super) fn end_session(&self, session: LongSession) -> String {
         let Some(id) = session.id else {
             let top = format!("`{}` shows the statements that wait", self.command("top"));
@@ -78,7 +71,9 @@ impl<'a> Remedies<'a> {
                 "a client may have run LOCK TABLES; `{restart}` ends all sessions and their locks, and {top}"
             );
         };
-        let end = format!("`{}` ends session {id}, and rolls its transaction back", self.sql(&[&self.termination(id)]));
+        // A client could not connect while the waiting statements hold all connections.
+        let command = self.command(&format!("top --kill {id}"));
+        let end = format!("`{command}` ends session {id}, and rolls its transaction back");
         if session.is_maintenance && !session.is_overdue {
             format!("wait for that work to finish; or {end}")
         } else {
@@ -86,11 +81,19 @@ impl<'a> Remedies<'a> {
         }
     }
 
-    pub(super) fn vacuum(&self, holder: Option<u64>) -> String {
-        const VACUUM: &str = "vacuum (freeze)";
-        match holder {
-            Some(id) => format!("`{}` ends that session and frees them", self.sql(&[&self.termination(id), VACUUM])),
-            None => format!("`{}` frees them while the app runs", self.sql(&[VACUUM])),
+    pub(super) fn vacuum(&self, wraparound: &Wraparound) -> String {
+        let mut scripts =
+            Vec::from_iter(wraparound.session.map(|id| format!("select pg_terminate_backend({id}, 5000)")));
+        match &wraparound.database {
+            Some(name) if name.chars().all(IntegerKey::is_plain) => scripts.push(format!(r#"\c "{name}""#)),
+            Some(_) => return "end its oldest transaction, and run VACUUM (FREEZE) in that database".to_owned(),
+            None => {}
+        }
+        scripts.push("vacuum (freeze)".to_owned());
+        let command = self.sql(&Vec::from_iter(scripts.iter().map(String::as_str)));
+        match wraparound.session {
+            Some(_) => format!("`{command}` ends that session and frees them"),
+            None => format!("`{command}` frees them while the app runs"),
         }
     }
 
@@ -117,12 +120,15 @@ impl<'a> Remedies<'a> {
             // MariaDB changes no column of a foreign key, and would leave the keys dropped if a later statement failed.
             (None, columns) => {
                 let names = Vec::from_iter(columns.iter().map(|column| column.join("."))).join(", ");
+                let names = if key.has_more_columns { names + " and others" } else { names };
                 return format!(
                     "in a migration, drop the foreign keys between {names}, change those columns to bigint, and add the foreign keys again"
                 );
             }
         }
-        format!("`{}` widens it; each table is locked while it is rewritten", self.sql(&[&statements.join("; ")]))
+        let command = self.sql(&[&statements.join("; ")]);
+        let rest = if key.has_more_columns { ", and the next command then covers more columns" } else { "" };
+        format!("`{command}` widens it{rest}; each table is locked while it is rewritten")
     }
 
     pub(super) fn replace_primary(&self) -> String {

@@ -45,10 +45,10 @@ fn each_finding_is_one_alert_of_the_app() {
             activity(seen).old_transaction = Some(STUCK);
         }),
         (Fault::DatastoreWraparound, Warning, |seen| {
-            activity(seen).wraparound = Some(Wraparound { percent: 50, session: None });
+            activity(seen).wraparound = Some(Wraparound { percent: 50, session: None, database: None });
         }),
         (Fault::DatastoreWraparound, Critical, |seen| {
-            activity(seen).wraparound = Some(Wraparound { percent: 75, session: Some(7) });
+            activity(seen).wraparound = Some(Wraparound { percent: 75, session: Some(7), database: None });
         }),
         (Fault::DatastoreMemoryLow, Warning, |seen| activity(seen).memory_percent = Some(85)),
         (Fault::DatastoreMemoryLow, Critical, |seen| activity(seen).memory_percent = Some(95)),
@@ -82,7 +82,7 @@ fn finding_ends_only_when_its_check_has_run() {
         connection_limit: Some(40),
         blocker: Some(STUCK),
         old_transaction: Some(STUCK),
-        wraparound: Some(Wraparound { percent: 50, session: None }),
+        wraparound: Some(Wraparound { percent: 50, session: None, database: None }),
         memory_percent: Some(90),
     };
     key(&mut seen, 80, &["orders"]);
@@ -132,4 +132,24 @@ fn command_for_a_key_has_only_plain_names_and_breaks_no_foreign_key() {
             assert!(!next.contains('`') && !next.contains(name), "{next}");
         }
     }
+}
+
+#[test]
+fn finding_hides_no_other_alert() {
+    let alerts = |inject: Inject| {
+        let mut seen = healthy();
+        inject(&mut seen);
+        let found = check(&seen).found.into_iter().filter(|found| !found.is_effect && found.condition.severity != Info);
+        Vec::from_iter(found.map(|found| found.condition.code))
+    };
+    let failing = alerts(|seen| {
+        key(seen, 95, &["orders"]);
+        objects(seen).traffic = Some([(id(SHOP), Traffic { requests: 100, errors: 100 })].into());
+    });
+    assert_eq!(failing, [Fault::DatastoreKeyLow, Fault::ErrorRateHigh]);
+    let piled_up = alerts(|seen| {
+        activity(seen).blocker = Some(LongSession { is_maintenance: true, is_overdue: false, ..STUCK });
+        activity(seen).connection_limit = Some(40);
+    });
+    assert_eq!(piled_up, [Fault::DatastoreConnectionsLow]);
 }
