@@ -30,8 +30,7 @@ pub struct History {
     /// The jobs that are up, by the ids of their claims.
     up: Mirror<()>,
     crashes: Mirror<Crash>,
-    /// With the revision at which each was created.
-    deployments: Mirror<(AppId, u64, LastDeployment)>,
+    deployments: Mirror<(AppId, LastDeployment)>,
 }
 
 impl History {
@@ -60,10 +59,9 @@ impl History {
         });
         seen.deployments = self.deployments.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|rows| {
             let mut all = Vec::from_iter(rows.values());
-            all.sort_by_key(|(_, created, _)| *created);
+            all.sort_by_key(|(_, last)| last.revision);
             // The last value of a key stays.
-            let latest: BTreeMap<&AppId, &LastDeployment> =
-                all.into_iter().map(|(app, _, last)| (app, last)).into_map();
+            let latest: BTreeMap<&AppId, &LastDeployment> = all.into_iter().map(|(app, last)| (app, last)).into_map();
             latest.into_iter().map(|(app, last)| (app.clone(), last.clone())).into_map()
         });
     }
@@ -131,7 +129,7 @@ fn crash(job: EndedJob) -> Option<Crash> {
     Some(Crash { app, release: release.filter(|_| is_crash)?, process_type, reason, ran_ms, ended_ms })
 }
 
-fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, u64, LastDeployment)> {
+fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, LastDeployment)> {
     let Deployment { app, status, progress, error, deploy_timeout, created_at, finished_at, .. } = row.value;
     if progress.queued && !status.is_final() {
         return None;
@@ -140,6 +138,7 @@ fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, u
     let recorded_ms = || progress.phases.last().map(|phase| phase.began_ms).or_else(|| time(created_at));
     let has_own_timer = progress.paused_by.is_some() || progress.share.is_some() || progress.command.is_some();
     let last = LastDeployment {
+        revision: row.created,
         status,
         undone: progress.undoes.as_ref().map(|failed| {
             // The first note is the cause. Of the others, only warnings are about the release that failed.
@@ -162,5 +161,5 @@ fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, u
             500,
         ),
     };
-    Some((app, row.created, last))
+    Some((app, last))
 }

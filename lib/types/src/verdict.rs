@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 /// The author of automatic rollbacks.
 pub const AUTOMATIC: &str = "slipway";
 
+/// The words in a summary that advise against a rollback.
+pub const ROLLBACK_MAY_NOT_HELP: &str = "a rollback may not help";
+
 /// The time beyond its end after which a watch counts as over although no controller has closed it.
 const CLOSING_MS_MAX: u64 = 60_000;
 

@@ -197,6 +197,8 @@ pub struct Crash {
 /// A deployment that has started.
 #[derive(Clone, Debug)]
 pub struct LastDeployment {
+    /// The store's revision at which it was created.
+    pub revision: u64,
     /// Its status.
     pub status: DeploymentStatus,
     /// Its error, or the reason for its current wait.

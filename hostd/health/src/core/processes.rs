@@ -42,7 +42,9 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
             let is_explained =
                 report.has("controller") || report.has(SCHEDULER) || report.has(&format!("datastore/{id}"));
             report.add(found.effect_if(is_explained));
-        } else if (deployment.status == DeploymentStatus::Failed || deployment.undone.is_some())
+        } else if deployment.worse.is_some() || deployment.undone.is_some() {
+            report.expire(verdict_id(id, deployment));
+        } else if deployment.status == DeploymentStatus::Failed
             && Fault::stamped(&deployment.detail) != Some(Fault::DeployAborted)
         {
             report.expire(format!("deployment/{id}"));
@@ -169,7 +171,7 @@ fn add_volume_elsewhere(seen: &Observation, app: &AppId, found: Found, report: &
 
 fn crash_advice(app: &str, process_type: &str) -> String {
     format!(
-        "`slipway log --app {app} -t {process_type}` shows its output; `slipway rollback --app {app}` deploys the previous release"
+        "`slipway log --app {app} -t {process_type}` shows its output; `slipway rollback --app {app}` deploys the previous release, but undoes no migration"
     )
 }
 
@@ -240,6 +242,11 @@ fn of_crashes(app: &str, subject: Subject, crashes: &[&Crash], jobs: usize, now_
     )
 }
 
+/// Each verdict has an alert of its own, also while that of the previous one is open.
+fn verdict_id(app: &AppId, deployment: &LastDeployment) -> String {
+    format!("deployment/{app}/{}", deployment.revision)
+}
+
 fn of_deployment(objects: &Objects, id: &AppId, deployment: &LastDeployment, now_ms: u64) -> Option<Found> {
     let app = &objects.apps.get(id)?.name;
     let age_ms = now_ms.saturating_sub(deployment.changed_ms);
@@ -249,11 +256,11 @@ fn of_deployment(objects: &Objects, id: &AppId, deployment: &LastDeployment, now
             if age_ms > FAILED_DEPLOYMENT_MS {
                 return None;
             }
-            (
-                Fault::ReleaseWorse,
-                format!("{app}: {evidence}"),
-                "lists it; `slipway rollback` deploys the previous release",
-            )
+            let next = match evidence.contains(types::verdict::ROLLBACK_MAY_NOT_HELP) {
+                true => "lists it; fix the cause and deploy again",
+                false => "lists it; `slipway rollback` deploys the previous release",
+            };
+            (Fault::ReleaseWorse, format!("{app}: {evidence}"), next)
         }
         DeploymentStatus::Complete => {
             let cause = deployment.undone.as_ref().filter(|_| age_ms <= FAILED_DEPLOYMENT_MS)?;
@@ -291,6 +298,8 @@ fn of_deployment(objects: &Objects, id: &AppId, deployment: &LastDeployment, now
         }
     };
     let subject = objects.subject("app", app.to_string(), Some(id));
-    let found = Found::new(format!("deployment/{id}"), code, subject, Warning, &evidence);
+    let is_verdict = deployment.status == DeploymentStatus::Complete;
+    let id = if is_verdict { verdict_id(id, deployment) } else { format!("deployment/{id}") };
+    let found = Found::new(id, code, subject, Warning, &evidence);
     Some(found.next(format!("`slipway deployments --app {app}` {next}")).since(deployment.changed_ms))
 }

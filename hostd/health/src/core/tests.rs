@@ -135,6 +135,7 @@ fn crash(seen: &mut Observation, reason: &DownReason, seconds_ago: &[u64]) {
 
 fn deploy(seen: &mut Observation, status: DeploymentStatus, detail: &str, ago_ms: u64) {
     let last = LastDeployment {
+        revision: 1,
         status,
         undone: None,
         worse: None,

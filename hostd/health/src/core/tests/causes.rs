@@ -129,6 +129,21 @@ fn failed_deployment_expires_unless_another_follows() {
 }
 
 #[test]
+fn each_worse_release_has_an_alert_of_its_own() {
+    let condition = |revision, evidence: &str| {
+        let mut seen = healthy();
+        deploy(&mut seen, DeploymentStatus::Complete, "", MINUTE);
+        for deployment in seen.deployments.iter_mut().flat_map(BTreeMap::values_mut) {
+            (deployment.revision, deployment.worse) = (revision, Some(evidence.to_owned()));
+        }
+        check(&seen).found.remove(0).condition
+    };
+    let (first, second) = (condition(1, "it fails"), condition(2, types::verdict::ROLLBACK_MAY_NOT_HELP));
+    assert_ne!(first.id, second.id);
+    assert!(first.next.contains("slipway rollback") && !second.next.contains("slipway rollback"));
+}
+
+#[test]
 fn unreadable_record_stops_only_its_own_checks() {
     let mut seen = healthy();
     seen.unread.push(Unread { checks: &["task/"], error: "cannot decode cell/tasks/a".to_owned() });
