@@ -1,7 +1,7 @@
 //! Shows the verdict on a release, and waits for it.
 
 use anyhow::Result;
-use api::controller as endpoints;
+use api::controller::{self as endpoints, BuildStatus};
 use os::clock::WallTime;
 use rpc::Client;
 use types::app::{App, Deployment, DeploymentStatus, Release};
@@ -68,6 +68,7 @@ pub(crate) fn wait_for_latest(context: &Context, controller: &Client, app: &App)
     for (name, all) in api::verdicts::deployments(controller, app)? {
         latest.extend(api::verdicts::latest(&all).map(|deployment| (name, deployment.clone())));
     }
+    check_latest_build(controller, app, &latest)?;
     if let Some((_, revisions)) = revisions::of_app(controller, app)? {
         keep_last_run(&mut latest, &revisions);
         if latest.is_empty() {
@@ -79,6 +80,19 @@ pub(crate) fn wait_for_latest(context: &Context, controller: &Client, app: &App)
         return Err(Fault::DeploymentNotFound.error(format!("{} has had no deployments", app.name)).into());
     }
     wait_for(context, controller, latest)
+}
+
+/// Fail if a build has failed since the latest deployments began. Their verdicts would be taken for its commit's.
+fn check_latest_build(controller: &Client, app: &App, latest: &[(AppName, Deployment)]) -> Result<()> {
+    let builds = controller.call(&endpoints::BUILDS, &[app.id.as_str()], &())?;
+    let Some(build) = builds.first().filter(|build| build.status == BuildStatus::Failed) else { return Ok(()) };
+    let deployed_at = latest.iter().filter_map(|(_, one)| WallTime::parse(one.created_at.as_deref()?)).max();
+    if WallTime::parse(&build.created_at) <= deployed_at {
+        return Ok(());
+    }
+    let error =
+        Fault::BuildFailed.error(format!("the build of {:.7} has failed, so it was not deployed", build.commit));
+    Err(error.hint(format!("`slipway builds --app {}` lists it", app.name)).into())
 }
 
 /// Keep the deployments of the latest revision that a user has made, and those since. Other services may have failed long ago.
@@ -97,10 +111,30 @@ fn is_open(deployment: &Deployment) -> bool {
     !deployment.status.is_final() || deployment.progress.verdict.as_ref().is_some_and(|one| one.is_open(now_ms()))
 }
 
+/// Continue with the deployment that has cut the watch of this one short, unless this one has failed by then.
+fn follow_successors(controller: &Client, name: &AppName, deployment: &mut Deployment) -> Result<()> {
+    while !is_open(deployment) && failure(deployment).is_none() && !deployment.progress.is_watched_again {
+        let all = controller.call(&endpoints::DEPLOYMENTS, &[deployment.app.as_str()], &())?;
+        let follows = |one: &Deployment| {
+            let interrupted = one.progress.interrupts.as_ref().map(|watch| &watch.deployment);
+            interrupted == Some(&deployment.id) && one.progress.verdict.is_some()
+        };
+        let Some(next) = all.into_iter().find(follows) else { break };
+        term::note(&format!(
+            "{name}: another release has replaced it early, and the verdict on that one counts for both"
+        ));
+        *deployment = next;
+    }
+    Ok(())
+}
+
 /// Wait until all verdicts are final, or one deployment has failed.
 pub(crate) fn wait_for(context: &Context, controller: &Client, mut all: Vec<(AppName, Deployment)>) -> Result<()> {
     let follower = Follower::new("the watch continues; `slipway deployments` shows its verdict".to_owned());
     let mut shown = vec![String::new(); all.len()];
+    for (name, deployment) in &mut all {
+        follow_successors(controller, name, deployment)?;
+    }
     while all.iter().any(|(_, one)| is_open(one)) && all.iter().all(|(_, one)| one.status != DeploymentStatus::Failed) {
         for ((name, deployment), shown) in all.iter_mut().zip(&mut shown).filter(|((_, one), _)| is_open(one)) {
             if let Some(verdict) = &deployment.progress.verdict
@@ -111,13 +145,17 @@ pub(crate) fn wait_for(context: &Context, controller: &Client, mut all: Vec<(App
                 term::note(&format!("{name} v{}: {shown}; its watch ends in {left_s} s", verdict.version));
             }
             *deployment = follower.poll(|| controller.call(&endpoints::DEPLOYMENT, &[deployment.id.as_str()], &()))?;
+            follow_successors(controller, name, deployment)?;
         }
     }
     if context.format == Format::Json {
         term::json(&Vec::from_iter(all.iter().map(|(_, deployment)| deployment)))?;
     } else {
         for (name, deployment) in all.iter().filter(|(_, one)| failure(one).is_none()) {
-            let unwatched = "not judged: only a release that replaces an older, running one is watched";
+            let unwatched = match deployment.rollout.watch_s {
+                Some(0) => "not judged: its watch is off",
+                _ => "not judged: only a release that replaces an older, running one is watched",
+            };
             let version = deployment.progress.verdict.as_ref().map(|verdict| format!(" v{}", verdict.version));
             let text = text(deployment).unwrap_or_else(|| unwatched.to_owned());
             term::out(&format!("{name}{}: {text}", version.unwrap_or_default()));

@@ -11,6 +11,8 @@
 
 mod evidence;
 mod interruption;
+mod migration;
+mod rejections;
 mod silence;
 
 use alloc::collections::{BTreeMap, VecDeque};
@@ -21,6 +23,7 @@ use core::time::Duration;
 
 use stdx::Instant;
 use types::outcomes::{PathCounts, ReleaseCounts};
+use types::verdict::ROLLBACK_MAY_NOT_HELP;
 use types::{JobId, ProcessType};
 
 use self::evidence::{Clients, Comparison, Evidence, Scope};
@@ -58,8 +61,8 @@ const INTERVALS_KEPT: Duration = Duration::from_mins(5);
 const WORKED_REQUESTS_MIN: u64 = 5;
 const WORKED_SHARE_MAX: f64 = 0.05;
 
-/// The failures from which a release is not called good, if they are more than a twentieth of its requests.
-const FAILURES_OF_NOTE: u64 = 10;
+/// A release is not called good with ten failures that are a twentieth of its requests, or with four that are an eighth.
+const FAILURES_OF_NOTE: [(u64, u64); 2] = [(10, 20), (4, 8)];
 
 /// The requests that a release needs to be called good.
 const GOOD_REQUESTS_MIN: u64 = 20;
@@ -113,6 +116,8 @@ pub struct Sample {
 pub enum Finding {
     /// There is too little traffic, for this reason.
     NotJudged(String),
+    /// It cannot be called good, for this reason, but may not be at fault.
+    Unclear(String),
     /// It does no worse.
     Good(String),
     /// It does worse, by this evidence.
@@ -168,8 +173,10 @@ pub struct Evaluator {
     /// The latest counts of each router, and their sum.
     routers: BTreeMap<String, RouterCounts>,
     total: RouterCounts,
-    /// A path that the old release began to fail just before the switch, and that the new one serves.
-    broke_before: Option<String>,
+    /// The old release's counts in the first sample, which is usually older than the release command's work.
+    before_command: Option<ReleaseCounts>,
+    /// A path that the old release began to fail after the release command.
+    unfit_path: Option<String>,
     sampled_at: Option<Instant>,
     /// The latest intervals with their ends, oldest first.
     intervals: VecDeque<(Instant, Interval)>,
@@ -279,8 +286,13 @@ impl Evaluator {
             self.total.new.add(&counts.new);
             self.total.baseline.add(&counts.baseline);
         }
-        self.broke_before = self.comparison(Clients::Any).path_that_broke_before().map(String::from);
-        interruption::prefer_baseline(&mut self.total, &mut added.old);
+        if self.rules.migrates {
+            let before = self.before_command.get_or_insert_with(|| self.total.old.clone());
+            let broken = migration::broken_paths(before, &self.total.old);
+            self.unfit_path = migration::mended_path(&self.total).or(broken.paths.keys().next()).cloned();
+            interruption::prefer(&broken, &mut self.total.old, &mut added.old);
+        }
+        interruption::prefer(&self.total.baseline, &mut self.total.old, &mut added.old);
         added
     }
 
@@ -306,23 +318,32 @@ impl Evaluator {
             Stage::StickyCanary => self.clear(now, Clients::Several).or_else(|| self.overwhelming()),
         };
         let finding = match (broken, silent) {
+            (Some(evidence), _) if stage == Stage::Canary && evidence.rejected == evidence.misses => {
+                let hint =
+                    "if each release has file names of its own, a canary needs `slipway route update DOMAIN --sticky`";
+                Finding::Broken(format!("{}; {hint}", evidence.summary()), self.silences.any_job())
+            }
             (Some(evidence), _) => Finding::Broken(evidence.summary(), self.silences.any_job()),
             (None, Some(silent)) => Finding::Worse(silent.text),
             (None, None) => self.lesser(now),
         };
-        // Going back would trade one fault for another, and lose the code that fits the data.
-        match (finding, &self.broke_before) {
-            (Finding::Broken(summary, _) | Finding::Worse(summary), Some(path)) if self.rules.migrates => {
-                Finding::Worse(format!(
-                    "{summary}; a rollback may not help, since the previous release failed on {path} after the release command"
-                ))
+        match (finding, self.rollback_warning()) {
+            (Finding::Broken(summary, _) | Finding::Worse(summary), Some(warning)) => {
+                Finding::Worse(format!("{summary}; {warning}"))
             }
             (finding, _) => finding,
         }
     }
 
+    /// The reason against a rollback, if that would trade one fault for another, and lose the code that fits the data.
+    #[must_use]
+    pub fn rollback_warning(&self) -> Option<String> {
+        let path = self.unfit_path.as_ref()?;
+        Some(format!("{ROLLBACK_MAY_NOT_HELP}, since the previous release failed on {path} after the release command"))
+    }
+
     fn comparison(&self, clients: Clients) -> Comparison<'_> {
-        Comparison { total: &self.total, clients }
+        Comparison { total: &self.total, clients, is_patient: false }
     }
 
     /// The evidence that a canary is worse. An outage that nobody has noticed hits the old release too.
@@ -331,7 +352,7 @@ impl Evaluator {
         if sum.duration < PERIOD {
             return None;
         }
-        self.comparison(clients).strongest(&sum.counts, &CLEAR_SHARES)
+        Comparison { is_patient: true, ..self.comparison(clients) }.strongest(&sum.counts, &CLEAR_SHARES)
     }
 
     /// The evidence that a live release is broken.
@@ -340,7 +361,7 @@ impl Evaluator {
         if self.awaits_recovery || (self.has_worked && self.rules.has_outside_database) {
             return None;
         }
-        let comparison = self.comparison(Clients::Several);
+        let comparison = Comparison { is_patient: true, ..self.comparison(Clients::Several) };
         let periods = self.periods(PERIODS)?;
         let mut sum = Interval::default();
         periods.iter().for_each(|period| sum.add(period));
@@ -397,19 +418,30 @@ impl Evaluator {
         if let Some(evidence) = worse(&all.counts) {
             return match worse(&self.sum(now, ALERT_AGE).counts) {
                 Some(_) => Finding::Worse(evidence.summary()),
-                None => Finding::NotJudged("its latest requests have failed more often".into()),
+                None => Finding::Unclear("its latest requests have failed more often".into()),
             };
         }
-        let failed = all.counts.new.total(|path| path.failed.count());
+        if let Some(text) = comparison.missing_path(&all.counts.new)
+            && !self.rules.accepts_worse
+        {
+            return Finding::Worse(text);
+        }
+        let judged = all.counts.new.paths.iter().filter(|(name, path)| !comparison.only_waits(name, path));
+        let failed: u64 = judged.map(|(_, path)| path.failed.count()).sum();
         let served = all.counts.new.total(|path| path.served);
         let requests = all.counts.new.total(PathCounts::requests);
-        if failed >= FAILURES_OF_NOTE && failed * 20 > self.wanted_requests(&all.counts.new) {
+        let wanted = self.wanted_requests(&all.counts.new);
+        if FAILURES_OF_NOTE.iter().any(|(least, part)| failed >= *least && failed * part > wanted) {
             let text = format!("{failed} of {requests} requests failed, with no sign that the release is the cause");
-            return Finding::NotJudged(text);
+            return Finding::Unclear(text);
+        }
+        if let Some(text) = comparison.denials(&all.counts.new)
+            && !self.rules.accepts_worse
+        {
+            return Finding::Unclear(text);
         }
         if served >= GOOD_REQUESTS_MIN {
-            let denials = comparison.denials(&all.counts).map(|note| format!("; {note}")).unwrap_or_default();
-            return Finding::Good(format!("{failed} of {requests} requests failed{denials}"));
+            return Finding::Good(format!("{failed} of {requests} requests failed"));
         }
         Finding::NotJudged(match &self.outage {
             Some((name, _)) => format!("{name} was unavailable meanwhile"),

@@ -122,6 +122,12 @@ pub(crate) fn count(
         release.processes.contains_key(kind) && old.as_ref().is_some_and(|old| !old.processes.contains_key(kind))
     };
     if release.processes.keys().any(returns) {
+        // A commit may revert the removal of a process type. The newest count comes last.
+        for earlier in of_app(controller, app)?.into_iter().rev().filter(Deployment::took_effect) {
+            let counts = earlier.old_processes.into_iter().chain(earlier.processes);
+            let is_open = |kind: &ProcessType| returns(kind) && release.processes[kind].initial_count.is_none();
+            deployment.processes.extend(counts.filter(|(kind, _)| is_open(kind)));
+        }
         deployment
             .processes
             .extend(last_counts(controller, app, release)?.into_iter().filter(|(kind, _)| returns(kind)));

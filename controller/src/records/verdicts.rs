@@ -2,7 +2,7 @@
 
 use api::objects::{DEPLOYMENTS, WATCHED_DEPLOYMENTS};
 use store_client::StoreClient;
-use types::app::{App, Deployment};
+use types::app::{App, Deployment, Release};
 use types::rollout::{InterruptedWatch, WATCH_SECS, Watch};
 use types::verdict::{Outcome, Verdict};
 use types::{ApiError, AppId, DeploymentId};
@@ -25,6 +25,13 @@ pub(crate) fn interrupted(store: &StoreClient, app: &App) -> Result<Option<Inter
     }
     let left_ms = watch.value.until_ms.saturating_sub(os::clock::wall().unix_millis());
     Ok(controller_core::verdict::interrupted(&watched.value, length_ms(&watched.value).saturating_sub(left_ms)))
+}
+
+/// Whether a release, or the one that it is a copy of, was rolled back automatically. One that a user brings back must stay.
+pub(crate) fn was_rolled_back(controller: &Controller, app: &App, release: &Release) -> Result<bool, ApiError> {
+    let versions = [release.version, release.original_version()];
+    let mut verdicts = of_app(controller, app)?.into_iter().filter_map(|deployment| deployment.progress.verdict);
+    Ok(verdicts.any(|verdict| verdict.outcome == Outcome::RolledBack && versions.contains(&verdict.version)))
 }
 
 /// Add to a change that the release which an automatic rollback brings back is watched again, if its watch was cut short.

@@ -69,6 +69,8 @@ pub struct PathCounts {
     pub failed: Misses,
     /// Those of `failed` that got no response in time.
     pub timeouts: u64,
+    /// Those of `timeouts` that were served in the end.
+    pub served_late: u64,
     /// The number of its very last requests that have failed.
     pub failed_last: u64,
     /// The number of latest requests that [`Misses::latest`] is about.
@@ -89,6 +91,7 @@ impl PathCounts {
         self.rejected.add(&other.rejected);
         self.failed.add(&other.failed);
         self.timeouts += other.timeouts;
+        self.served_late += other.served_late;
         self.latest += other.latest;
     }
 
@@ -100,6 +103,7 @@ impl PathCounts {
             rejected: self.rejected.since(&earlier.rejected),
             failed: self.failed.since(&earlier.failed),
             timeouts: self.timeouts.saturating_sub(earlier.timeouts),
+            served_late: self.served_late.saturating_sub(earlier.served_late),
             latest: 0,
         }
     }

@@ -52,6 +52,7 @@ enum Outcome {
     Rejected,
     Failed,
     TimedOut,
+    ServedLate,
 }
 
 impl Outcome {
@@ -62,6 +63,7 @@ impl Outcome {
         match (record.status, record.code) {
             _ if record.method.is_none() => None,
             (_, Some("backend_timeout")) => Some(Outcome::TimedOut),
+            (..400, None) if is_late(waited, record.bytes_in) => Some(Outcome::ServedLate),
             _ if is_late(waited, record.bytes_in) => Some(Outcome::TimedOut),
             (499, _) if waited >= CLIENT_WAIT_MIN && !is_upload => Some(Outcome::TimedOut),
             (_, Some(code)) if code.starts_with("backend_") => Some(Outcome::Failed),
@@ -90,17 +92,19 @@ struct Path {
 impl Path {
     fn count(&mut self, outcome: Outcome, client: IpAddr) {
         let counts = &mut self.counts;
+        let is_late = matches!(outcome, Outcome::TimedOut | Outcome::ServedLate);
         match outcome {
             Outcome::Served | Outcome::Denied => counts.served += 1,
             Outcome::Rejected => *counts.rejected.by_client.entry(client_group(client)).or_default() += 1,
-            Outcome::Failed | Outcome::TimedOut => {
+            Outcome::Failed | Outcome::TimedOut | Outcome::ServedLate => {
                 *counts.failed.by_client.entry(client_group(client)).or_default() += 1
             }
         }
         counts.denied += u64::from(outcome == Outcome::Denied);
-        counts.timeouts += u64::from(outcome == Outcome::TimedOut);
+        counts.timeouts += u64::from(is_late);
+        counts.served_late += u64::from(outcome == Outcome::ServedLate);
         counts.latest = (counts.latest + 1).min(LATEST_MAX);
-        self.latest_failed = self.latest_failed << 1 | u8::from(matches!(outcome, Outcome::Failed | Outcome::TimedOut));
+        self.latest_failed = self.latest_failed << 1 | u8::from(is_late || outcome == Outcome::Failed);
         self.latest_rejected = self.latest_rejected << 1 | u8::from(outcome == Outcome::Rejected);
     }
 }

@@ -150,6 +150,9 @@ fn cluster_restart_does_not_keep_a_broken_release() {
     let _ = app.slipway_here(&["env", "set", "FAULT=500:half"]).ok();
     await_requests(&traffic, 25);
     let _ = app.slipway_here(&["restart"]).ok();
+    let first = deployments(cluster, "shop").remove(1).id;
+    let verdict = app.slipway_here(&["deployments", "show", first.as_str(), "--wait"]).failed();
+    assert!(verdict.contains("rolled back after its deployment"), "{verdict}");
     let releases = || app.slipway_here(&["releases"]).ok();
     wait_until("both rollbacks", VERDICT, || (releases().matches("rolled back").count() == 2).then_some(()));
     await_rollback(cluster, "shop");
@@ -157,6 +160,37 @@ fn cluster_restart_does_not_keep_a_broken_release() {
 
     let again = app.slipway_here(&["rollback", "v2", "--accept-worse"]);
     assert!(again.code == 0 && again.stderr.contains("warning: the verdict on v2 was rolled back"), "{again}");
+    assert!(app.slipway_here(&["deployments", "show", "--wait"]).ok().contains("its watch is off"));
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_worker_that_is_gone_or_exits_is_noticed() {
+    let cluster = &single_host();
+    let app = shop(cluster, "shop");
+    let push = |worker: &str| {
+        app.change(&[("Procfile", &format!("web: python3 shop.py\n{worker}\n"))]);
+        app.push()
+    };
+    let _ = push("worker: sleep 1000").ok();
+    let _ = app.slipway_here(&["scale", "worker=2"]).ok();
+    let _ = push("celery: sleep 1000").ok();
+    let _ = push("worker: sleep 1000").ok();
+    assert!(app.slipway_here(&["scale"]).ok().contains("worker=2"));
+
+    let _ = app.slipway_here(&["scale", "worker=0"]).ok();
+    let _ = push("celery: sleep 1000").ok();
+    let _ = push("worker: sleep 1000").ok();
+    assert!(app.slipway_here(&["scale"]).ok().contains("worker=0"));
+    let _ = app.slipway_here(&["scale", "worker=1"]).ok();
+
+    let _ = push("worker: true").ok();
+    let is_worse = || Some(app.slipway_here(&["info"]).ok()).filter(|info| info.contains(" worse: worker ended"));
+    wait_until("the verdict", VERDICT, is_worse);
+
+    app.change(&[("requirements.txt", "not a requirement\n")]);
+    let _ = app.push().failed();
+    assert!(app.slipway_here(&["deployments", "show", "--wait"]).failed().contains("build_failed"));
 }
 
 #[test]

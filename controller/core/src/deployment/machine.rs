@@ -391,6 +391,12 @@ pub fn keeps_crashing(wanted: &Counts, failures: &[Failure]) -> Option<Reason> {
     too_many(wanted, &Vec::from_iter(failures.iter().filter(is_crash)))
 }
 
+/// Returns the jobs' exits with 0 as a reason, if there are so many that their process type does not run.
+#[must_use]
+pub fn keeps_exiting(wanted: &Counts, failures: &[Failure]) -> Option<Reason> {
+    too_many(wanted, &Vec::from_iter(failures.iter().filter(|failure| failure.reason.fault().is_none())))
+}
+
 impl Machine for Deployer {
     type Event = Event;
     type Effect = Effect;

@@ -177,6 +177,16 @@ impl Report<'_> {
         let Report { app, deployment, new, .. } = *self;
         let (version, is_rollback) = (new.version, new.original_version() < old.original_version());
         let mut notes = Vec::new();
+        if is_rollback
+            && old.artifacts != new.artifacts
+            && old.processes.keys().any(|kind| kind.as_str() == "release")
+            && deployment.created_by != types::verdict::AUTOMATIC
+        {
+            notes.push(format!(
+                "warning: the changes of the release command of v{}, such as migrations, stay, and v{version} may not fit them",
+                old.version
+            ));
+        }
         for (kind, before) in &old.processes {
             let Some(after) = new.processes.get(kind) else {
                 if count(&deployment.old_processes, kind) > 0 && (is_rollback || old.artifacts != new.artifacts) {

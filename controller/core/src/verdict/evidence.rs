@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use types::outcomes::{Misses, OTHER_PATHS, PathCounts, ReleaseCounts};
+use types::outcomes::{Misses, OTHER_PATHS, PathCounts};
 
 use super::RouterCounts;
 
@@ -18,11 +18,8 @@ const EXCESS_MIN: f64 = 10.0;
 /// The failures of one path that raise an alert, if they are half of its requests more than before.
 const PATH_FAILURES_MIN: u64 = 5;
 
-/// The last requests of a path that must have failed to show that the old release had stopped working.
-const LAST_FAILURES_MIN: u64 = 2;
-
-/// The rise in the share of 401 and 403 that gets a note.
-const DENIED_SHARE_MIN: f64 = 0.1;
+/// The requests with which the old release shows which paths are new.
+const KNOWN_REQUESTS_MIN: u64 = 20;
 
 /// The paths that a summary names.
 const PATHS_NAMED_MAX: usize = 3;
@@ -48,11 +45,11 @@ pub(super) enum Clients {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts of requests are far below 2^52")]
-fn real(count: u64) -> f64 {
+pub(super) fn real(count: u64) -> f64 {
     count as f64
 }
 
-fn ratio(part: u64, whole: u64) -> f64 {
+pub(super) fn ratio(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { real(part) / real(whole) }
 }
 
@@ -95,7 +92,7 @@ pub(super) struct Evidence {
     requests: u64,
     /// The misses, and those of them that are rejections and timeouts.
     pub(super) misses: u64,
-    rejected: u64,
+    pub(super) rejected: u64,
     timeouts: u64,
     /// The misses that the old release would have had.
     expected: f64,
@@ -161,7 +158,7 @@ impl Evidence {
     pub(super) fn summary(&self) -> String {
         let what = match self.misses {
             all if self.rejected == all => "got a client error such as 404",
-            all if self.timeouts == all => "timed out",
+            all if self.timeouts == all => "timed out or took over 10 s",
             _ if self.rejected > 0 => "failed or got a client error",
             _ => "failed",
         };
@@ -188,6 +185,8 @@ pub(super) struct Comparison<'a> {
     /// All counts of both releases.
     pub(super) total: &'a RouterCounts,
     pub(super) clients: Clients,
+    /// Whether requests that still wait may be long polls, on a path that is new or was slow before.
+    pub(super) is_patient: bool,
 }
 
 impl Comparison<'_> {
@@ -229,7 +228,7 @@ impl Comparison<'_> {
         for (name, path) in &counts.new.paths {
             let served = self.total.new.paths.get(name).map_or(0, |total| total.served);
             let usual = self.usual(name, counts);
-            if usual.is_none() && scope != Scope::AllFailures {
+            if (usual.is_none() && scope != Scope::AllFailures) || self.only_waits(name, path) {
                 continue;
             }
             let (misses, expected) = (evidence.misses, evidence.expected);
@@ -265,24 +264,21 @@ impl Comparison<'_> {
         evidence
     }
 
-    /// A path that the old release served until just before the switch and then failed, and that the new one serves.
-    pub(super) fn path_that_broke_before(&self) -> Option<&str> {
-        let broke = |name: &String, old: &PathCounts| {
-            let earlier_failures = old.failed.count().saturating_sub(old.failed_last);
-            let works_now = self.total.new.paths.get(name).is_some_and(|new| new.served > new.failed.count());
-            old.failed_last >= LAST_FAILURES_MIN && earlier_failures * 10 < old.served && works_now
-        };
-        self.total.old.paths.iter().find(|(name, old)| broke(name, old)).map(|(name, _)| name.as_str())
+    /// Whether the failures of a path are only waits that it is meant to have, as with long polling.
+    pub(super) fn only_waits(&self, name: &str, path: &PathCounts) -> bool {
+        if path.timeouts == 0 || path.timeouts * 10 < path.failed.count() * 9 {
+            return false;
+        }
+        let answers_late = self.total.new.paths.get(name).is_some_and(|new| new.served_late > 0);
+        match self.total.old.paths.get(name).filter(|old| old.served + old.failed.count() > 0) {
+            Some(old) => old.served_late * 10 >= old.requests() && (answers_late || self.is_patient),
+            None => answers_late || (self.is_patient && self.knows_paths()),
+        }
     }
 
-    /// The note about requests that are asked for a login, if that has become more common.
-    pub(super) fn denials(&self, counts: &RouterCounts) -> Option<String> {
-        let share = |counts: &ReleaseCounts| ratio(counts.total(|path| path.denied), counts.total(|path| path.served));
-        let (now, before) = (share(&counts.new), share(&self.total.old));
-        if now - before < DENIED_SHARE_MIN {
-            return None;
-        }
-        Some(format!("{:.0} % got 401 or 403, against {:.0} % before", now * 100.0, before * 100.0))
+    /// Whether the old release has served so many requests that a path without any is probably new.
+    pub(super) fn knows_paths(&self) -> bool {
+        self.total.old.total(|path| path.served) >= KNOWN_REQUESTS_MIN
     }
 
     /// Whether the old release has served a path. A group of many says nothing about one of them.

@@ -8,8 +8,6 @@ use types::outcomes::{PathCounts, ReleaseCounts};
 use types::rollout::InterruptedWatch;
 use types::verdict::Outcome;
 
-use super::RouterCounts;
-
 /// The time in its watch after which a good release has shown that it works.
 const PROVEN_AFTER_MS: u64 = 60_000;
 
@@ -29,14 +27,14 @@ pub fn interrupted(watched: &Deployment, watched_ms: u64) -> Option<InterruptedW
 }
 
 /// Give the old release the baseline's record on each path where its own is worse or short. Its `latest` requests there are dropped.
-pub(super) fn prefer_baseline(total: &mut RouterCounts, latest: &mut ReleaseCounts) {
-    for (name, baseline) in &total.baseline.paths {
+pub(super) fn prefer(baseline: &ReleaseCounts, old: &mut ReleaseCounts, latest: &mut ReleaseCounts) {
+    for (name, baseline) in &baseline.paths {
         let stands = |old: &PathCounts| {
             let is_known = old.requests() >= RECORD_REQUESTS_MIN.min(baseline.requests());
             is_known && missed_percent(old) <= missed_percent(baseline)
         };
-        if !total.old.paths.get(name).is_some_and(stands) {
-            total.old.paths.insert(name.clone(), baseline.clone());
+        if !old.paths.get(name).is_some_and(stands) {
+            old.paths.insert(name.clone(), baseline.clone());
             latest.paths.remove(name);
         }
     }

@@ -22,6 +22,7 @@ enum Reply {
     Missing,
     Error,
     Hang,
+    Late,
 }
 
 /// The new release's reply to a path, so many seconds after the switch.
@@ -80,10 +81,11 @@ fn count(counts: &mut ReleaseCounts, path: &str, client: u8, reply: Reply) {
     match reply {
         Reply::Page | Reply::Denied => path.served += 1,
         Reply::Missing => *path.rejected.by_client.entry(client).or_default() += 1,
-        Reply::Error | Reply::Hang => *path.failed.by_client.entry(client).or_default() += 1,
+        Reply::Error | Reply::Hang | Reply::Late => *path.failed.by_client.entry(client).or_default() += 1,
     }
     path.denied += u64::from(reply == Reply::Denied);
-    path.timeouts += u64::from(reply == Reply::Hang);
+    path.timeouts += u64::from(matches!(reply, Reply::Hang | Reply::Late));
+    path.served_late += u64::from(reply == Reply::Late);
 }
 
 impl Router {
@@ -371,7 +373,7 @@ fn failing_health_checks_break_a_release_once_half_of_its_jobs_have_them() {
     );
 }
 
-/// The findings of a minute, in which each path has so many requests a second from two clients. The old release has these counts.
+/// The findings of a minute, in which each path has so many requests a second from up to four clients. The old release has these counts.
 fn findings(rules: Rules, old: &[(&str, PathCounts)], new: &[(&str, Reply, u8)]) -> Vec<Finding> {
     findings_after(rules, &[], old, new)
 }
@@ -393,7 +395,7 @@ fn findings_after(
         evaluator.observe(now, Sample { routers: [(String::new(), counts.clone())].into(), ..Sample::default() });
         findings.push(evaluator.finding(now, Stage::Live));
         for (path, reply, requests) in new {
-            (0..*requests).for_each(|client| count(&mut counts.new, path, client % 2, *reply));
+            (0..*requests).for_each(|client| count(&mut counts.new, path, client % 4, *reply));
         }
     }
     findings
@@ -411,7 +413,7 @@ fn release_that_fails_steadily_is_never_called_good() {
     for (name, login, last) in [
         ("few earlier requests", Some(served(1)), "Worse"),
         ("no earlier requests", None, "Worse"),
-        ("the release before failed too", Some(failing), "NotJudged"),
+        ("the release before failed too", Some(failing), "Unclear"),
     ] {
         let old = Vec::from_iter([("/", served(500))].into_iter().chain(login.map(|counts| ("/login", counts))));
         let all = findings(Rules::default(), &old, &traffic);
@@ -467,10 +469,47 @@ fn release_that_is_watched_again_goes_back_only_to_one_that_has_worked() {
 }
 
 #[test]
-fn rise_in_requests_for_a_login_is_a_note() {
-    let last = findings(Rules::default(), &[("/", served(500))], &[("/", Reply::Denied, 4)]).remove(59);
-    assert!(
-        matches!(&last, Finding::Good(text) if text.ends_with("100 % got 401 or 403, against 0 % before")),
-        "{last:?}"
-    );
+fn waits_and_client_errors_count_by_what_the_path_did_before() {
+    let mut polled = PathCounts { timeouts: 90, served_late: 90, ..served(10) };
+    polled.failed.by_client.insert(0, 90);
+    let mut lacking = served(0);
+    lacking.rejected.by_client.insert(0, 5);
+    for (name, before, reply, requests, last) in [
+        ("new long polls", None, Reply::Late, 20, r#"Good("0 of"#),
+        ("old long polls", Some(polled), Reply::Late, 20, r#"Good("0 of"#),
+        ("a new path that never answers", None, Reply::Hang, 20, "Worse"),
+        ("a page that has become slow", Some(served(500)), Reply::Late, 4, "Broken"),
+        (
+            "a form that is denied",
+            Some(served(50)),
+            Reply::Denied,
+            1,
+            r#"Unclear("59 of 59 requests to /other got 401"#,
+        ),
+        ("a new stylesheet is missing", None, Reply::Missing, 4, "Worse"),
+        ("an icon has always been missing", Some(lacking), Reply::Missing, 4, "Good"),
+        ("one client guesses", None, Reply::Missing, 1, "Good"),
+    ] {
+        let old = Vec::from_iter([("/", served(500))].into_iter().chain(before.map(|counts| ("/other", counts))));
+        let found = findings(Rules::default(), &old, &[("/", Reply::Page, 8), ("/other", reply, requests)]).remove(59);
+        assert!(format!("{found:?}").starts_with(last), "{name}: {found:?}");
+    }
+}
+
+#[test]
+fn failures_of_the_old_release_after_a_migration_excuse_nothing() {
+    let mut counts = RouterCounts::default();
+    counts.old.paths.insert("/tickets".to_owned(), served(100));
+    let mut evaluator = Evaluator::new(Rules { migrates: true, ..Rules::default() });
+    let mut now = Instant::START;
+    for second in 0..70 {
+        now = Instant::START.after(Duration::from_secs(second));
+        evaluator.observe(now, Sample { routers: [(String::new(), counts.clone())].into(), ..Sample::default() });
+        let serving = if second < 10 { &mut counts.old } else { &mut counts.new };
+        (0..4).for_each(|client| count(serving, "/tickets", client, Reply::Error));
+        let old = counts.old.paths.get_mut("/tickets").unwrap();
+        (old.latest, old.failed.latest, old.failed_last) = (8, 8, 8);
+    }
+    let finding = evaluator.finding(now, Stage::Live);
+    assert!(matches!(&finding, Finding::Worse(text) if text.contains("may not help")), "{finding:?}");
 }

@@ -37,6 +37,9 @@ pub(super) fn set(
     }
     deployment.progress.compares = old.as_ref().is_some_and(|old| old.original_version() < release.original_version())
         && awake(app, &deployment.old_processes).values().any(|count| *count > 0);
+    if deployment.rollout.accept_worse && verdicts::was_rolled_back(controller, app, release)? {
+        deployment.rollout.watch_s = Some(0);
+    }
     deployment.progress.interrupts =
         if deployment.progress.compares { verdicts::interrupted(&controller.store, app)? } else { None };
     let replaced = old.as_ref().filter(|old| old.id != release.id && !deployment.rollout.share_volumes);

@@ -110,6 +110,11 @@ impl Inspections {
         self.all.get(id)?.finding.as_ref()
     }
 
+    /// The reason not to roll a deployment back, if there is one.
+    pub(super) fn rollback_warning(&self, id: &DeploymentId) -> Option<String> {
+        self.all.get(id)?.evaluator.as_ref()?.0.rollback_warning()
+    }
+
     pub(super) fn receive(&mut self, report: Report) {
         match report {
             Report::Surveyed(survey) => self.survey = Some(survey),

@@ -3,6 +3,7 @@
 use api::controller::HowToDeploy;
 use api::objects::WATCHED_DEPLOYMENTS;
 use controller_core::deployment::Reason;
+use stdx::IntoTree as _;
 use store_client::table::Row;
 use types::app::{Deployment, DeploymentStatus, Release};
 use types::rollout::{RolloutChange, Watch};
@@ -48,7 +49,11 @@ pub(super) fn run(
     if let Others::Kept(warning) = &others {
         notes.push(warning.clone());
     }
-    let advice = if matches!(reason, Reason::Worse { .. }) { report.after_rollback() } else { Vec::new() };
+    notes.extend(undone_variables(controller, report.new, old)?);
+    if failed.progress.interrupts.is_some() && !matches!(others, Others::RolledBack(_)) {
+        notes.push(format!("warning: v{} had not shown yet that it works, so it is watched again", old.version));
+    }
+    let advice = report.after_rollback();
     failed.progress.verdict = Some(Verdict::rolled_back(subject.new.0.version, reason.to_string()));
     (failed.progress.notes, failed.progress.advice) = (notes, advice);
     failed.error = Some(reason.fault().stamp(&format!("rolled back after its deployment: {reason}")));
@@ -89,6 +94,15 @@ fn change(
         undoes: Some((failed.id.clone(), notes)),
     };
     Ok(begin(controller, tell(change, failed), subject.app.clone(), old, id, request)?.0)
+}
+
+/// The warning that names the config variables which a rollback changes.
+fn undone_variables(controller: &Controller, new: &Release, old: &Release) -> Result<Option<String>, ApiError> {
+    let (new, old) = (secrets::open(controller, new.clone())?.env, secrets::open(controller, old.clone())?.env);
+    let changed = new.keys().chain(old.keys()).filter(|name| new.get(*name) != old.get(*name));
+    let names = Vec::from_iter(changed.map(String::as_str).into_set()).join(", ");
+    Ok((!names.is_empty())
+        .then(|| format!("warning: the change of {} is undone too", os::text::printable(&names, 200))))
 }
 
 /// Whether the old release lacks a volume of the new one. It would start without the data, and write beside it.

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use api::objects::{DEPLOYMENTS, WATCHED_DEPLOYMENTS};
-use controller_core::deployment::{Reason, keeps_crashing};
+use controller_core::deployment::{Reason, keeps_crashing, keeps_exiting};
 use controller_core::verdict::Finding;
 use stdx::Instant;
 use store_client::table::{Row, TableEvent};
@@ -97,8 +97,8 @@ impl Watches {
                 }
                 continue;
             };
-            let finding = inspections.finding(&record.id);
-            if !is_over && let Some(reason) = reason_to_undo(mirror, row, record, finding) {
+            let (reason, finding) = assess(mirror, inspections, row, record);
+            if !is_over && let Some(reason) = reason {
                 let (controller, row, record) = (Arc::clone(controller), row.clone(), record.clone());
                 let thread = os::thread::spawn("roll-back", move || roll_back(&controller, &row, record, &reason));
                 self.undoing.extend(thread.ok().map(|thread| (app.clone(), thread)));
@@ -111,7 +111,7 @@ impl Watches {
                 }
                 continue;
             };
-            let finding = finding.filter(|finding| !(*was_worse && matches!(finding, Finding::Good(_))));
+            let finding = finding.as_ref().filter(|finding| !(*was_worse && matches!(finding, Finding::Good(_))));
             let until_ms = if is_over { None } else { Some(row.value.until_ms) };
             let verdict = Verdict { until_ms, ..updated(&before, finding) };
             let is_stale = verdict != before && now.since(*written_at) >= REFRESH_INTERVAL;
@@ -124,14 +124,31 @@ impl Watches {
     }
 }
 
-fn reason_to_undo(mirror: &Mirror, row: &Row<Watch>, record: &Deployment, finding: Option<&Finding>) -> Option<Reason> {
+/// The reason to undo a deployment, if there is one, and the finding about its jobs or else its requests.
+fn assess(
+    mirror: &Mirror,
+    inspections: &Inspections,
+    row: &Row<Watch>,
+    record: &Deployment,
+) -> (Option<Reason>, Option<Finding>) {
     let mut failures = Vec::from_iter(mirror.ended_unasked(record, row.revision));
     failures.sort_by_key(|(revision, _)| *revision);
-    let failures = Vec::from_iter(failures.into_iter().map(|(_, failure)| failure));
-    match (keeps_crashing(&mirror.wanted(record), &failures), finding) {
-        (Some(reason), _) if !row.value.may_exit => Some(reason),
-        (_, Some(Finding::Broken(summary, job))) => Some(Reason::Worse { summary: summary.clone(), job: job.clone() }),
-        _ => None,
+    let failures =
+        if row.value.may_exit { Vec::new() } else { Vec::from_iter(failures.into_iter().map(|(_, one)| one)) };
+    let wanted = mirror.wanted(record);
+    let finding = inspections.finding(&record.id).cloned();
+    if let Some(reason) = keeps_crashing(&wanted, &failures) {
+        return match inspections.rollback_warning(&record.id) {
+            Some(warning) => (None, Some(Finding::Worse(format!("{reason}; {warning}")))),
+            None => (Some(reason), finding),
+        };
+    }
+    match (&finding, keeps_exiting(&wanted, &failures)) {
+        (Some(Finding::Broken(summary, job)), _) => {
+            (Some(Reason::Worse { summary: summary.clone(), job: job.clone() }), finding)
+        }
+        (_, Some(reason)) => (None, Some(Finding::Worse(reason.to_string()))),
+        (_, None) => (None, finding),
     }
 }
 
@@ -141,7 +158,8 @@ fn updated(before: &Verdict, finding: Option<&Finding>) -> Verdict {
         Some(Finding::Good(summary)) => (Outcome::Good, summary),
         Some(Finding::Worse(summary) | Finding::Broken(summary, _)) => (Outcome::Worse, summary),
         Some(Finding::NotJudged(summary)) if before.outcome == Outcome::NotJudged => (Outcome::NotJudged, summary),
-        Some(Finding::NotJudged(_)) | None => (before.outcome, &before.summary),
+        Some(Finding::Unclear(summary)) if before.outcome < Outcome::Worse => (Outcome::NotJudged, summary),
+        Some(Finding::NotJudged(_) | Finding::Unclear(_)) | None => (before.outcome, &before.summary),
     };
     Verdict { outcome, summary: summary.clone(), ..*before }
 }

@@ -58,7 +58,7 @@ fn only_the_apps_own_faults_are_failures() {
         ("a missing page", answered("/", 404), Some(Outcome::Rejected)),
         ("an error", answered("/", 503), Some(Outcome::Failed)),
         ("a long download", Record { service: seconds(99), ..answered("/", 200) }, Some(Outcome::Served)),
-        ("a late page", Record { responded: Some(seconds(11)), ..answered("/", 200) }, Some(Outcome::TimedOut)),
+        ("a late page", Record { responded: Some(seconds(11)), ..answered("/", 200) }, Some(Outcome::ServedLate)),
         (
             "a wait for a sleeping app",
             Record { connect: Some(seconds(10)), responded: Some(seconds(11)), ..answered("/", 200) },

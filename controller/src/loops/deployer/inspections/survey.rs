@@ -11,6 +11,7 @@ use types::outcomes::ReleaseCounts;
 use types::{ApiError, AppId, AppName, DeploymentId, ReleaseId};
 
 use crate::limits::OUTCOMES_WAIT;
+use crate::records::deployments::COMMAND_TYPE;
 use crate::records::state::Controller;
 use crate::records::{resources, routes, secrets};
 
@@ -121,7 +122,7 @@ fn settings(controller: &Controller, record: &Deployment) -> Result<Settings, Ap
         rules: Rules {
             accepts_worse: record.rollout.accept_worse,
             has_outside_database,
-            migrates: record.progress.command.is_some(),
+            migrates: release.processes.keys().any(|kind| kind.as_str() == COMMAND_TYPE),
             is_watched_again: record.progress.is_watched_again,
         },
         is_sticky: routes::of_app(store, &app)?.iter().any(|route| route.sticky),

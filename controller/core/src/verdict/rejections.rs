@@ -1,0 +1,64 @@
+//! Finds the client errors that roll nothing back, but keep a release from being called good.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use types::outcomes::{OTHER_PATHS, PathCounts, ReleaseCounts};
+
+use super::evidence::{Comparison, ratio, real};
+
+/// The requests of a path, and their rise as a share of it, from which 401 and 403 are reported.
+const DENIALS_MIN: f64 = 10.0;
+const DENIED_SHARE_MIN: f64 = 0.2;
+
+/// The requests for a missing path, and the clients that each have a thirtieth of them, from which it is no scanner's guess.
+const MISSING_REQUESTS_MIN: u64 = 20;
+const MISSING_CLIENTS_MIN: usize = 3;
+
+impl Comparison<'_> {
+    /// The path whose requests have become denied most often, in words.
+    pub(super) fn denials(&self, new: &ReleaseCounts) -> Option<String> {
+        let usual_share = ratio(self.total.old.total(|path| path.denied), self.total.old.total(|path| path.served));
+        let mut found = Vec::new();
+        for (name, path) in &new.paths {
+            // A scanner is denied paths that nobody else asks for.
+            let before = match self.total.old.paths.get(name).filter(|old| old.served > 0) {
+                Some(old) => ratio(old.denied, old.served),
+                None if path.served * 5 >= new.total(|path| path.served) => usual_share,
+                None => continue,
+            };
+            let excess = real(path.denied) - real(path.served) * before;
+            if excess >= DENIALS_MIN && excess >= real(path.served) * DENIED_SHARE_MIN {
+                found.push((name, path, before));
+            }
+        }
+        let (name, path, before) = found.iter().max_by_key(|(_, path, _)| path.denied)?;
+        let others = if found.len() > 1 { ", and so on other paths" } else { "" };
+        Some(format!(
+            "{} of {} requests to {name} got 401 or 403, against {:.0} % before{others}",
+            path.denied,
+            path.served,
+            before * 100.0
+        ))
+    }
+
+    /// A path that many clients request in vain and none did before, such as a new stylesheet, in words.
+    pub(super) fn missing_path(&self, new: &ReleaseCounts) -> Option<String> {
+        let requests = new.total(PathCounts::requests);
+        let is_missing = |(name, path): &(&String, &PathCounts)| {
+            let rejected = path.rejected.count();
+            let clients = path.rejected.by_client.values().filter(|count| **count * 30 >= rejected).count();
+            let is_new = *name != OTHER_PATHS && !self.total.old.paths.contains_key(*name) && path.served == 0;
+            is_new && rejected >= MISSING_REQUESTS_MIN && rejected * 10 >= requests && clients >= MISSING_CLIENTS_MIN
+        };
+        if !self.knows_paths() {
+            return None;
+        }
+        let (name, path) = new.paths.iter().find(is_missing)?;
+        Some(format!(
+            "{} of {requests} requests got a client error such as 404 on {name}, which nobody requested before",
+            path.rejected.count()
+        ))
+    }
+}
