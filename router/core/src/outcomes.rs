@@ -59,7 +59,10 @@ impl Outcome {
     /// `None` if the exchange says nothing about the app.
     fn of(record: &Record) -> Option<Outcome> {
         let is_upload = record.bytes_in >= UPLOAD_BYTES_MIN;
-        let waited = record.responded.unwrap_or(record.service).saturating_sub(record.connect.unwrap_or_default());
+        let waited = record
+            .responded
+            .unwrap_or(record.service + record.unanswered_after)
+            .saturating_sub(record.connect.unwrap_or_default());
         match (record.status, record.code) {
             _ if record.method.is_none() => None,
             (_, Some("backend_timeout")) => Some(Outcome::TimedOut),

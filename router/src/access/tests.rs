@@ -12,6 +12,7 @@ fn record(path: &str, status: u16) -> Record {
         status,
         is_event_stream: false,
         service: Duration::from_micros(1_034),
+        unanswered_after: Duration::ZERO,
         connect: None,
         responded: None,
         bytes_out: 7,

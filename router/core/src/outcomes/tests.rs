@@ -25,6 +25,7 @@ fn answered(path: &str, status: u16) -> Record {
         status,
         is_event_stream: false,
         service: Duration::ZERO,
+        unanswered_after: Duration::ZERO,
         connect: None,
         responded: Some(Duration::ZERO),
         bytes_out: 0,

@@ -33,7 +33,9 @@ impl Session {
         self.note_health(now, Health::Failing);
         let Some(mut record) = self.record.take() else { return };
         if let Some(exchange) = &self.exchange {
-            record.service = now.since(exchange.started);
+            // The router has waited on, in case the client had only closed its own direction.
+            let ended_at = exchange.left_at.filter(|_| record.status == 499).unwrap_or(now);
+            (record.service, record.unanswered_after) = (ended_at.since(exchange.started), now.since(ended_at));
             record.bytes_in += exchange.request.bytes;
             if let Some(entry) = exchange.entry.as_ref().filter(|_| exchange.has_entered) {
                 entry.guard.leave();

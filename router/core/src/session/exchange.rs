@@ -60,6 +60,8 @@ pub(super) struct Exchange {
     pub(super) backend_error: Option<String>,
     /// The position of the response in the output, until the shell has had a chance to write it.
     pub(super) unsent_from: Option<usize>,
+    /// The time of the client's FIN.
+    pub(super) left_at: Option<Instant>,
     /// Whether the client's FIN was passed on to the backend.
     is_half_closed: bool,
     /// Whether the framing of a response head was only tolerated.
@@ -105,6 +107,7 @@ impl Exchange {
             reset: false,
             backend_error: None,
             unsent_from: None,
+            left_at: None,
             is_half_closed: false,
             is_irregular: false,
             backend_keeps: false,
@@ -237,6 +240,9 @@ impl Session {
         let has_moved =
             if has_response { self.move_response(now, effects) } else { self.read_response_head(now, effects) };
         if !has_moved && self.down.eof {
+            if let Some(exchange) = self.exchange.as_deref_mut() {
+                exchange.left_at.get_or_insert(now);
+            }
             self.pass_half_close(effects);
         }
         has_moved

@@ -29,6 +29,8 @@ pub struct Record {
     pub is_event_stream: bool,
     /// From the end of the request's head to the end of the exchange.
     pub service: Duration,
+    /// The time for which the backend gave no answer after the client had left.
+    pub unanswered_after: Duration,
     /// The time taken to get a backend connection; `None` if there was none.
     pub connect: Option<Duration>,
     /// The time taken to get the head of the backend's response; `None` if it did not come.
@@ -62,6 +64,7 @@ impl Record {
             status: 0,
             is_event_stream: false,
             service: Duration::ZERO,
+            unanswered_after: Duration::ZERO,
             connect: None,
             responded: None,
             bytes_out: 0,
