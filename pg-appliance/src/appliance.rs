@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use pg_appliance_core::archive::Backup;
 use pg_appliance_core::checks::Sample;
 use pg_appliance_core::{Commits, Health};
-use types::datastore::{IntegerKey, View};
+use types::datastore::{IntegerKey, PoolState, View};
 
 use crate::archive::Archive;
 use crate::error::{Error, Result, Tried as _};
@@ -133,6 +133,11 @@ pub trait Appliance: Send + 'static {
 
     /// Whether a page has failed its checksum since all were last read without a failure. `None` if the engine keeps no count.
     fn has_checksum_failure(&mut self) -> Result<Option<bool>> {
+        Ok(None)
+    }
+
+    /// Whether clients wait for the member's connection pool. `None` if the engine has none.
+    fn pool_state(&mut self) -> Result<Option<PoolState>> {
         Ok(None)
     }
 

@@ -26,6 +26,7 @@ pub(crate) fn sessions(rows: Rows) -> Result<Vec<Session>> {
             work: match work.as_str() {
                 "platform" => Work::Platform,
                 "dump" => Work::Dump,
+                "load" => Work::Load,
                 "schema" => Work::SchemaChange,
                 _ => Work::App,
             },

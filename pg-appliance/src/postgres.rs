@@ -9,7 +9,7 @@ use pg_appliance_core::archive::Backup;
 use pg_appliance_core::checks::Sample;
 use pg_appliance_core::{Commits, Health};
 use stdx::Instant;
-use types::datastore::{IntegerKey, Phase, Status, View};
+use types::datastore::{IntegerKey, Phase, PoolState, Status, View};
 
 use crate::appliance::{Appliance, Scrubbed, Shipped};
 use crate::archive::Archive;
@@ -368,6 +368,10 @@ impl Appliance for Postgres {
 
     fn has_checksum_failure(&mut self) -> Result<Option<bool>> {
         checks::has_checksum_failure(&self.site, &mut self.server).map(Some)
+    }
+
+    fn pool_state(&mut self) -> Result<Option<PoolState>> {
+        pool::state(&self.site).map(Some)
     }
 
     fn record_statements(&mut self) -> Result<()> {

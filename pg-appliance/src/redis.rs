@@ -479,6 +479,6 @@ impl Appliance for Redis {
     }
 
     fn sample(&mut self) -> Result<Sample> {
-        Ok(checks::sample(&self.client.call("INFO")?))
+        checks::measure(&self.client)
     }
 }

@@ -26,7 +26,14 @@ pub(crate) fn text(deployment: &Deployment) -> Option<String> {
 /// The line of `info` about the app's latest deployment.
 pub(crate) fn of_app(newest_first: &[Deployment]) -> Option<String> {
     let deployment = api::verdicts::latest(newest_first)?;
-    Some(format!("v{} {}", deployment.progress.verdict.as_ref()?.version, text(deployment)?))
+    let line = |one: &Deployment| Some(format!("v{} {}", one.progress.verdict.as_ref()?.version, text(one)?));
+    let is_back = |one: &&Deployment| one.progress.is_watched_again && one.new_release == newest_first[0].new_release;
+    match newest_first.iter().find(is_back).and_then(line) {
+        Some(current) if newest_first[0].progress.undoes.is_some() => {
+            Some(format!("{}\n         {current}", line(deployment)?))
+        }
+        _ => line(deployment),
+    }
 }
 
 /// The status of a release in the list of releases, taken from its latest deployment.

@@ -23,7 +23,6 @@ use core::time::Duration;
 
 use stdx::Instant;
 use types::outcomes::{PathCounts, ReleaseCounts};
-use types::verdict::ROLLBACK_MAY_NOT_HELP;
 use types::{JobId, ProcessType};
 
 use self::evidence::{Clients, Comparison, Evidence, Scope};
@@ -150,6 +149,8 @@ pub struct Rules {
     pub has_outside_database: bool,
     /// Whether the release has a command, which may change the schema under the old release.
     pub migrates: bool,
+    /// Whether that command ran in an earlier deployment, so that the old release has been serving the changed schema.
+    pub has_run_before: bool,
     /// Whether its successor has just been rolled back. Both may fail for one outside cause, so only a path that has worked counts.
     pub is_watched_again: bool,
 }
@@ -289,10 +290,11 @@ impl Evaluator {
         if self.rules.migrates {
             let before = self.before_command.get_or_insert_with(|| self.total.old.clone());
             let broken = migration::broken_paths(before, &self.total.old);
-            self.unfit_path = migration::mended_path(&self.total).or(broken.paths.keys().next()).cloned();
-            interruption::prefer(&broken, &mut self.total.old, &mut added.old);
+            let mended = migration::mended_path(&self.total, self.rules.has_run_before);
+            self.unfit_path = mended.or(broken.paths.keys().next()).cloned();
+            self.total.old.paths.extend(broken.paths);
         }
-        interruption::prefer(&self.total.baseline, &mut self.total.old, &mut added.old);
+        interruption::prefer_baseline(&mut self.total, &mut added.old, self.rules.has_outside_database);
         added
     }
 
@@ -339,7 +341,7 @@ impl Evaluator {
     #[must_use]
     pub fn rollback_warning(&self) -> Option<String> {
         let path = self.unfit_path.as_ref()?;
-        Some(format!("{ROLLBACK_MAY_NOT_HELP}, since the previous release failed on {path} after the release command"))
+        Some(format!("a rollback may not help, since the previous release failed on {path} after the release command"))
     }
 
     fn comparison(&self, clients: Clients) -> Comparison<'_> {
@@ -358,7 +360,8 @@ impl Evaluator {
     /// The evidence that a live release is broken.
     fn overwhelming(&self) -> Option<Evidence> {
         // A release that has worked may fail because of a database.
-        if self.awaits_recovery || (self.has_worked && self.rules.has_outside_database) {
+        let may_have_worked = self.has_worked || self.rules.is_watched_again;
+        if self.awaits_recovery || (may_have_worked && self.rules.has_outside_database) {
             return None;
         }
         let comparison = Comparison { is_patient: true, ..self.comparison(Clients::Several) };

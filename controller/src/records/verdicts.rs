@@ -70,7 +70,7 @@ pub(crate) fn end(store: &StoreClient, change: Change, app: &AppId) -> Result<Ch
     };
     verdict.until_ms = None;
     if verdict.outcome == Outcome::NotJudged {
-        "it was replaced before it had enough requests".clone_into(&mut verdict.summary);
+        verdict.summary = format!("it was replaced during its watch; until then: {}", verdict.summary);
     }
     Ok(change
         .with(|txn| DEPLOYMENTS.put_in(txn.if_unchanged(&DEPLOYMENTS.key(&[id]), row.revision), &[id], &row.value)))

@@ -61,7 +61,13 @@ impl History {
             let mut all = Vec::from_iter(rows.values());
             all.sort_by_key(|(_, last)| last.revision);
             // The last value of a key stays.
-            let latest: BTreeMap<&AppId, &LastDeployment> = all.into_iter().map(|(app, last)| (app, last)).into_map();
+            let mut latest: BTreeMap<&AppId, &LastDeployment> = all.iter().map(|(app, last)| (app, last)).into_map();
+            // A release that is watched again after a rollback has its verdict in its own deployment.
+            for (app, own) in all.into_iter().filter(|(_, one)| one.worse.is_some()) {
+                if latest[app].undone.is_some() && own.is_watched_again && own.release == latest[app].release {
+                    latest.insert(app, own);
+                }
+            }
             latest.into_iter().map(|(app, last)| (app.clone(), last.clone())).into_map()
         });
     }
@@ -130,7 +136,8 @@ fn crash(job: EndedJob) -> Option<Crash> {
 }
 
 fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, LastDeployment)> {
-    let Deployment { app, status, progress, error, deploy_timeout, created_at, finished_at, .. } = row.value;
+    let Deployment { app, new_release, status, progress, error, deploy_timeout, created_at, finished_at, .. } =
+        row.value;
     if progress.queued && !status.is_final() {
         return None;
     }
@@ -139,6 +146,9 @@ fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, L
     let has_own_timer = progress.paused_by.is_some() || progress.share.is_some() || progress.command.is_some();
     let last = LastDeployment {
         revision: row.created,
+        release: new_release,
+        is_watched_again: progress.is_watched_again,
+        has_rollback_warning: progress.verdict.as_ref().is_some_and(|verdict| verdict.rollback_warning.is_some()),
         status,
         undone: progress.undoes.as_ref().map(|failed| {
             // The first note is the cause. Of the others, only warnings are about the release that failed.

@@ -76,6 +76,9 @@ pub(crate) const ERRORS_MIN: u64 = 10;
 pub(crate) const ERROR_PERCENT_MIN: u64 = 5;
 pub(crate) const ERROR_PERCENT_CRITICAL: u64 = 50;
 
+/// The share of abandoned and failed requests from which the abandoned ones count as errors.
+pub(crate) const ABANDONED_PERCENT_MIN: u64 = 80;
+
 /// The notice before an uploaded certificate expires: enough to buy another one.
 pub(crate) const CERTIFICATE_NOTICE_MS: u64 = 14 * DAY;
 

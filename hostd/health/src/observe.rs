@@ -279,6 +279,7 @@ fn traffic(run_dir: &Path, hosts: &[&Host], routes: &[Route]) -> Option<BTreeMap
             let sum = all.entry(app.app).or_default();
             sum.requests += app.requests;
             sum.errors += app.errors;
+            sum.abandoned += app.abandoned;
         }
     }
     // Maintenance mode answers with 503 on purpose.

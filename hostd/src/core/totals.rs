@@ -112,8 +112,9 @@ impl Totals {
         {
             host.count(&tally);
             used.entry(Series::App(app.clone())).or_default().count(&tally);
-            self.recent
-                .push_back((now, AppTraffic { app, requests: tally.requests(), errors: metrics::errors(&tally) }));
+            let abandoned = tally.statuses.get(&499).copied().unwrap_or(0);
+            let traffic = AppTraffic { app, requests: tally.requests(), errors: metrics::errors(&tally), abandoned };
+            self.recent.push_back((now, traffic));
         }
         used.insert(Series::Host, host);
         used.values_mut().for_each(|record| record.millis = millis);
@@ -179,13 +180,15 @@ impl Totals {
 
     /// The traffic of each app in the readings of the last minute.
     pub(crate) fn recent(&self, now: Instant) -> Vec<AppTraffic> {
-        let mut sums: BTreeMap<&AppId, (u64, u64)> = BTreeMap::new();
+        let mut sums: BTreeMap<&AppId, AppTraffic> = BTreeMap::new();
         for (_, traffic) in self.recent.iter().filter(|(at, _)| now.since(*at) < RECENT) {
-            let (requests, errors) = sums.entry(&traffic.app).or_default();
-            *requests = requests.saturating_add(traffic.requests);
-            *errors = errors.saturating_add(traffic.errors);
+            let empty = || AppTraffic { app: traffic.app.clone(), requests: 0, errors: 0, abandoned: 0 };
+            let sum = sums.entry(&traffic.app).or_insert_with(empty);
+            sum.requests = sum.requests.saturating_add(traffic.requests);
+            sum.errors = sum.errors.saturating_add(traffic.errors);
+            sum.abandoned = sum.abandoned.saturating_add(traffic.abandoned);
         }
-        sums.into_iter().map(|(app, (requests, errors))| AppTraffic { app: app.clone(), requests, errors }).collect()
+        sums.into_values().collect()
     }
 
     /// The totals, without the metrics of the store.

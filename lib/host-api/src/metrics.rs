@@ -56,6 +56,9 @@ pub struct AppTraffic {
     pub requests: u64,
     /// Responses with a 5xx status.
     pub errors: u64,
+    /// Requests whose client left before the response.
+    #[serde(default)]
+    pub abandoned: u64,
 }
 
 /// The counters of one router process.

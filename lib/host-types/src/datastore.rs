@@ -22,7 +22,7 @@ mod state;
 
 pub use bucket_url::BucketUrl;
 pub use engine::{Engine, EngineSetting, SettingValues};
-pub use findings::{Activity, Findings, IntegerKey, LongSession, Wraparound};
+pub use findings::{Activity, Findings, IntegerKey, LongSession, PoolState, Wraparound};
 pub use lsn::{Lsn, ParseLsnError};
 pub use postgres::{Login, LoginAccess, PostgresSpec};
 pub use state::{Cause, ClusterState, Member, MemberId, Phase, Position, Report, Status, View};

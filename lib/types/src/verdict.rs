@@ -9,9 +9,6 @@ use serde::{Deserialize, Serialize};
 /// The author of automatic rollbacks.
 pub const AUTOMATIC: &str = "slipway";
 
-/// The words in a summary that advise against a rollback.
-pub const ROLLBACK_MAY_NOT_HELP: &str = "a rollback may not help";
-
 /// The time beyond its end after which a watch counts as over although no controller has closed it.
 const CLOSING_MS_MAX: u64 = 60_000;
 
@@ -54,13 +51,16 @@ pub struct Verdict {
     /// The end of the watch, in Unix milliseconds. Absent once the verdict is final.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<u64>,
+    /// The reason against a rollback, if the previous release does not fit the migrated data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback_warning: Option<String>,
 }
 
 impl Verdict {
     /// The verdict on a release that was withdrawn or rolled back for this reason.
     #[must_use]
     pub fn rolled_back(version: u64, summary: String) -> Verdict {
-        Verdict { outcome: Outcome::RolledBack, version, summary, until_ms: None }
+        Verdict { outcome: Outcome::RolledBack, version, summary, ..Verdict::default() }
     }
 
     /// Whether it may still change.

@@ -59,7 +59,7 @@ pub struct Sample {
     pub oldest_database: Option<String>,
     /// The bytes of keys.
     pub memory: Usage,
-    /// The keys that the eviction policy may remove, of all keys.
+    /// The keys that the eviction policy may remove, of all keys; by number or by bytes.
     pub evictable: Usage,
 }
 

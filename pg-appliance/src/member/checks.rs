@@ -76,6 +76,8 @@ impl<A: Appliance> Checker<A> {
         let checksum_failed = self.appliance.has_checksum_failure();
         self.findings.checksum_failed =
             self.checksum_failures.note("the check of checksums", checksum_failed).flatten();
+        // The pool starts a moment after the server, so its absence is not logged.
+        self.findings.pool = self.appliance.pool_state().ok().flatten();
         if status != Status::Serving {
             return;
         }

@@ -1,7 +1,8 @@
 select p.id,
   case
     when p.user not regexp '^u[0-9]+$' then 'platform'
-    when p.info like 'SELECT /*!40001 SQL_NO_CACHE */%' or p.id = is_used_lock('slipway_restore') then 'dump'
+    when p.info like 'SELECT /*!40001 SQL_NO_CACHE */%' then 'dump'
+    when p.id = is_used_lock('slipway_restore') then 'load'
     when left(p.info, 1000) regexp '^([[:space:]]|/[*][^*]*[*]/)*(alter|create|drop|optimize|rename|truncate)[[:space:]]' then 'schema'
   end as work,
   greatest(ifnull(timestampdiff(second, t.trx_started, now()), 0), if(p.command in ('Query', 'Execute'), p.time, 0), 0) as open_s,

@@ -35,7 +35,7 @@ pub(super) fn end_session(server: &mut Server, id: u32) -> Result<Rows> {
 
 pub(super) fn fullest_key(server: &mut Server) -> Result<Option<IntegerKey>> {
     let Some(row) = server.query(include_str!("fullest_key.sql"))?.rows.pop() else { return Ok(None) };
-    let [schema, table, column, is_unsigned, percent] = columns(row)?;
+    let [schema, table, column, is_unsigned, has_attributes, percent] = columns(row)?;
     let referring = server.query(&format!(
         "select distinct table_schema, table_name, column_name from information_schema.key_column_usage \
          where table_schema not in ('mysql', 'sys', 'information_schema', 'performance_schema') \
@@ -48,6 +48,7 @@ pub(super) fn fullest_key(server: &mut Server) -> Result<Option<IntegerKey>> {
         percent: number(&percent)?,
         columns: vec![[schema, table, column]],
         is_unsigned: is_unsigned == "1",
+        has_attributes: has_attributes == "1",
         ..IntegerKey::default()
     };
     figures::add_columns(&mut key, referring)?;

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use types::datastore::{MemberId, PostgresSpec, View};
+use types::datastore::{MemberId, PoolState, PostgresSpec, View};
 
 use super::server::Server;
 use super::sql::Session;
@@ -21,6 +21,9 @@ pub(super) struct Pool {
 
 /// Maximum number of clients.
 const CLIENTS_MAX: u32 = 5_000;
+
+/// The wait for a connection that is reported, in seconds.
+const WAIT_LONG_S: u32 = 5;
 
 fn release(site: &Site) -> Result<u32> {
     let mut output = Vec::new();
@@ -60,6 +63,21 @@ fn console(site: &Site) -> Result<Session> {
     Session::open(&site.options.memory.join(".s.PGSQL.6432"), &[("user", "pgbouncer"), ("database", "pgbouncer")])
 }
 
+/// Whether clients have waited long for a connection.
+pub(super) fn state(site: &Site) -> Result<PoolState> {
+    let pools = console(site)?.query("SHOW POOLS")?;
+    let mut state = PoolState::Free;
+    for row in &pools.rows {
+        let value =
+            |name: &str| pools.columns.iter().zip(row).find(|(column, _)| *column == name).map(|(_, value)| value);
+        if value("maxwait").and_then(|seconds| seconds.parse().ok()) >= Some(WAIT_LONG_S) {
+            let is_read = value("database").is_some_and(|name| name == PostgresSpec::READ_DATABASE);
+            state = state.max(if is_read { PoolState::ReadersWait } else { PoolState::Full });
+        }
+    }
+    Ok(state)
+}
+
 /// No CA is used, but without a CA file each reload would read all public CAs while clients wait.
 fn settings(site: &Site, view: &View, databases: &str) -> String {
     let (chosen, certificate) = (&view.wanted.settings, site.certificate());
@@ -71,7 +89,7 @@ fn settings(site: &Site, view: &View, databases: &str) -> String {
          server_connect_timeout = 3\nserver_login_retry = 0.2\ntcp_keepidle = 2\ntcp_keepintvl = 1\ntcp_keepcnt = 3\ntcp_user_timeout = 15000\n\
          log_connections = 0\nlog_disconnections = 0\nlog_stats = 0\n# {written:?}\n",
         memory = site.options.memory.display(),
-        size = chosen.get("pool_size").map_or("20", String::as_str),
+        size = chosen.get("pool_size").cloned().unwrap_or_else(|| PostgresSpec::POOL_SIZE.to_string()),
         tls = if conf::requires_tls(chosen) { "require" } else { "allow" },
         pem = certificate.display(),
         written = rpc::tls::written(&certificate),

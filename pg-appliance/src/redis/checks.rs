@@ -2,10 +2,33 @@
 
 use pg_appliance_core::checks::{Sample, Usage};
 
-use super::client::{field, fields, key_count, number};
+use super::client::{Client, field, fields, key_count, number};
+use crate::error::Result;
+use crate::figures;
+
+/// Estimates the bytes of the keys that expire from 200 random keys of the database `ARGV[1]`.
+const EXPIRING_BYTES: &str = "redis.call('select', ARGV[1]) local bytes = 0 for _ = 1, 200 do \
+    local key = redis.call('randomkey') \
+    if key and redis.call('pttl', key) >= 0 then bytes = bytes + (redis.call('memory', 'usage', key) or 0) end end \
+    return math.floor(bytes * redis.call('dbsize') / 200)";
+
+pub(super) fn measure(client: &Client) -> Result<Sample> {
+    let mut connection = client.connect()?;
+    let info = connection.call("INFO")?;
+    let mut sample = sample(&info);
+    // Many small sessions may expire, and a few large keys that stay may take the memory.
+    if field(&info, "maxmemory_policy").starts_with("volatile") && sample.memory.used > sample.memory.limit / 4 * 3 {
+        sample.evictable = Usage { used: 0, limit: sample.memory.used };
+        for database in fields(&info).filter_map(|(name, _)| name.strip_prefix("db")?.parse::<u32>().ok()) {
+            let reply = connection.call(&format!("EVAL \"{EXPIRING_BYTES}\" 0 {database}"))?;
+            sample.evictable.used += figures::number::<u64>(reply.trim_start_matches(':'))?;
+        }
+    }
+    Ok(sample)
+}
 
 /// The figures in a reply to `INFO`.
-pub(super) fn sample(info: &str) -> Sample {
+fn sample(info: &str) -> Sample {
     // The buffers of the log and of replicas, which grow during a backup, do not count against the limit.
     let used = number(info, "used_memory").saturating_sub(number(info, "mem_not_counted_for_evict"));
     let keys = key_count(info);

@@ -171,6 +171,36 @@ fn postgres_blocked(shop: &Shop) {
     shop.await_sql("count = 1 from stock");
 }
 
+fn postgres_orphan(shop: &Shop) {
+    shop.sql("create table renamed (old int)");
+    let _reader = shop.psql("begin; table renamed;");
+    shop.await_sql("count(*) = 1 from pg_locks where relation = 'renamed'::regclass");
+    let mut command = shop.host.command(&shell::binary());
+    let migration =
+        Client::start(command.args(["--app", "shop", "pg", "psql"]), "alter table renamed rename old to new;");
+    shop.await_sql("count(*) = 1 from pg_stat_activity where wait_event_type = 'Lock'");
+    let jobs = shop.host.controller().call(&api::controller::JOBS, &["shop"], &()).unwrap();
+    let job = jobs.iter().find(|job| job.state == "up").unwrap();
+    let _ = shop.host.slipway(&["--app", "shop", "kill", &job.id.to_string()]).ok();
+    shop.await_sql("count(*) = 0 from pg_stat_activity where wait_event_type = 'Lock'");
+    drop(migration);
+}
+
+fn postgres_pool(shop: &Shop) {
+    let is_calm = || shop.condition(Fault::DatastoreConnectionsLow).is_none().then_some(());
+    testkit::wait_until("the end of an earlier shortage", PATIENCE, is_calm);
+    shop.database.ask(&shop.host, &["set", "pool_size=1"]);
+    let url = shop.shell("slipway env get DATABASE_POOL_URL --app shop").ok();
+    let client = |_| {
+        let mut command = shop.host.command(&shell::binary());
+        command.args(["--app", "shop", "pg", "psql"]);
+        Client::start(&mut command, &format!("\\c {}\nbegin; select 1;", url.trim()))
+    };
+    let _clients = [1, 2].map(client);
+    let command = shop.named(Fault::DatastoreConnectionsLow, "warning", "clients of the pool's URL");
+    shop.remedy(Fault::DatastoreConnectionsLow, &command);
+}
+
 fn postgres_old_transaction(shop: &Shop) {
     let _forgotten = shop.psql(&format!("begin isolation level repeatable read; select '{SECRET}';"));
     let command = shop.named(Fault::DatastoreOldTransaction, "info", "has been idle in a transaction");
@@ -207,7 +237,7 @@ fn postgres_wraparound(shop: &Shop) {
         "update pg_class set relfrozenxid = {old} where relname = 'unfrozen';
         update pg_database set datfrozenxid = {old} where datname = 'reports';"
     ));
-    let command = shop.named(Fault::DatastoreWraparound, "warning", "has used 55 % of its transaction IDs");
+    let command = shop.named(Fault::DatastoreWraparound, "warning", "has used at least 55 % of its transaction IDs");
     shop.remedy(Fault::DatastoreWraparound, &command);
     as_superuser("alter system reset autovacuum; select pg_reload_conf();");
 }
@@ -237,6 +267,8 @@ fn postgres_checksum(shop: &Shop) {
 fn cluster_postgres_faults_are_named_and_their_remedies_work() {
     Shop::start("postgres", "DATABASE_URL").run(&[
         ("blocked", postgres_blocked),
+        ("orphan", postgres_orphan),
+        ("pool", postgres_pool),
         ("old transaction", postgres_old_transaction),
         ("key", postgres_key),
         ("wraparound", postgres_wraparound),
@@ -372,6 +404,9 @@ fn mysql_restore(shop: &Shop) {
 fn mysql_old_transaction(shop: &Shop) {
     let _forgotten = shop.mysql_session("start transaction with consistent snapshot;", "");
     let command = shop.named(Fault::DatastoreOldTransaction, "info", "has been idle in a transaction");
+    let _idle = shop.mysql_session("", "");
+    let top = shop.shell("slipway mysql top --app shop").ok();
+    assert!(top.contains("idle in a transaction for") && top.contains("1 connection from"), "{top}");
     shop.remedy(Fault::DatastoreOldTransaction, &command);
 }
 
@@ -415,9 +450,13 @@ fn cluster_redis_that_is_nearly_full_is_named_and_its_remedy_works() {
             shop.shell(&format!("seq -f 'setrange k%g 1000000 x' {keys} | slipway redis cli --app shop")).ok();
         assert!(!replies.contains("OOM"), "{replies}");
     };
+    let _ = shop.shell("slipway redis set maxmemory_policy=volatile-lru --app shop").ok();
+    let _ = shop.shell("seq -f 'set session%g 1 ex 9999' 1000 | slipway redis cli --app shop").ok();
     fill("1 225");
     let command = shop.named(Fault::DatastoreMemoryLow, "warning", "of its memory for keys");
     shop.remedy(Fault::DatastoreMemoryLow, &command);
     fill("226 300");
-    assert_eq!(shop.shell("slipway redis cli --app shop -- dbsize").ok().trim(), "300");
+    assert_eq!(shop.shell("slipway redis cli --app shop -- dbsize").ok().trim(), "1300");
+    let lowered = shop.shell("slipway redis set maxmemory_policy=noeviction memory=512M --app shop").failed();
+    has(&lowered, "at least twice");
 }

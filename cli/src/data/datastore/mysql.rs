@@ -36,7 +36,7 @@ enum MysqlVerb {
     /// Replace all data with that of a backup; `fork --at` restores a copy instead
     #[command(hide = true)]
     Rollback(Rollback),
-    /// Show the statements that are running
+    /// Show running statements, open transactions and the number of idle connections
     Top {
         /// End this session instead, and roll its transaction back
         #[arg(long, value_name = "ID")]

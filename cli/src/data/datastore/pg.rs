@@ -131,8 +131,7 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
         PgVerb::Any(Verb::Set { settings }) => set(&chosen, settings),
         PgVerb::Any(verb) => chosen.any(verb),
         PgVerb::Top { kill: Some(id), .. } => chosen.end_session(id),
-        PgVerb::Top { since: Some(period), .. } => chosen.print_slow(&period),
-        PgVerb::Top { slow, .. } => chosen.print(if slow { Tool::Slow } else { Tool::Sessions }),
+        PgVerb::Top { slow, since, .. } => top(&chosen, slow, since.as_deref()),
         PgVerb::Restore { at: Some(time), consent: Consent { yes }, .. } | PgVerb::Pitr { time, yes } => {
             restore_to(&chosen, &time, Consent { yes })
         }
@@ -141,6 +140,19 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
         PgVerb::Proxy { port } => proxy::run(&chosen, port),
     }
     .map(|()| ExitCode::SUCCESS)
+}
+
+fn top(chosen: &Chosen<'_>, slow: bool, since: Option<&str>) -> Result<()> {
+    match since {
+        Some(period) => chosen.print_slow(period)?,
+        None => chosen.print(if slow { Tool::Slow } else { Tool::Sessions })?,
+    }
+    if chosen.controller.call(&endpoints::DATASTORE, &path(&chosen.resource), &())?.view.wanted.members > 1 {
+        term::note(
+            "this covers the primary only, not the read URL; `slipway pg logs` has the slow statements of all members",
+        );
+    }
+    Ok(())
 }
 
 /// Return to a point in time. The controller resolves `now`, since this machine's clock may be behind, and the app still writes.
@@ -157,9 +169,10 @@ fn restore_to(chosen: &Chosen<'_>, typed: &str, consent: Consent) -> Result<()> 
         };
         confirm(&action, chosen.app.name.as_str())?;
     }
+    let time: &dyn std::fmt::Display = if is_now { &typed } else { &time };
     chosen.admit_restore(time)?;
     prepare_undo(chosen, latest_ms)?;
-    chosen.go_back(if is_now { &typed } else { &time }, Some(os::clock::wall()))
+    chosen.go_back(time, Some(os::clock::wall()))
 }
 
 /// Make the present data restorable. That needs a backup of the current epoch; the latest ended at `latest_ms`.

@@ -104,7 +104,7 @@ impl Chosen<'_> {
     }
 
     /// Have the controller admit a restore, with the confirmation of a protected app, before its backup is taken.
-    pub(super) fn admit_restore(&self, time: WallTime) -> Result<()> {
+    pub(super) fn admit_restore(&self, time: &dyn std::fmt::Display) -> Result<()> {
         let query = [("before_restore", &*time.to_string())];
         match self.controller.call_query(&endpoints::DATASTORE_TOOL, &path(&self.resource), &query, &Tool::Summary) {
             Err(error) if matches!(error.code(), Some(types::Code::Forbidden | types::Code::NotFound)) => {
@@ -166,7 +166,7 @@ impl Chosen<'_> {
         if !args.yes {
             confirm(&format!("undoing all writes to {} since {time}", self.name()), self.app.name.as_str())?;
         }
-        self.admit_restore(time)?;
+        self.admit_restore(&time)?;
         self.go_back(&time, self.prepare_undo(args.undo)?)
     }
 

@@ -391,10 +391,12 @@ pub fn keeps_crashing(wanted: &Counts, failures: &[Failure]) -> Option<Reason> {
     too_many(wanted, &Vec::from_iter(failures.iter().filter(is_crash)))
 }
 
-/// Returns the jobs' exits with 0 as a reason, if there are so many that their process type does not run.
+/// Returns the jobs' exits with 0 as a reason, if so many come at once that their process type does not run. A worker may be meant to
+/// exit after a while.
 #[must_use]
 pub fn keeps_exiting(wanted: &Counts, failures: &[Failure]) -> Option<Reason> {
-    too_many(wanted, &Vec::from_iter(failures.iter().filter(|failure| failure.reason.fault().is_none())))
+    let is_early = |failure: &&Failure| failure.reason.fault().is_none() && failure.lived < Duration::from_secs(10);
+    too_many(wanted, &Vec::from_iter(failures.iter().filter(is_early)))
 }
 
 impl Machine for Deployer {

@@ -250,6 +250,10 @@ impl Comparison<'_> {
                 evidence.expected += real(requests) * usual.rejection_rate();
             }
             let misses = evidence.misses - misses;
+            // A path that is mended does not make up for another that is broken.
+            if evidence.expected - expected >= EXCESS_MIN.max(real(misses) * 4.0) {
+                evidence.expected = expected + real(misses);
+            }
             if let Some(usual) = &usual {
                 evidence.is_blind &= misses == 0;
                 evidence.uncertainty += real(requests) * real(requests) / real(usual.ever.requests().max(1));
@@ -269,10 +273,11 @@ impl Comparison<'_> {
         if path.timeouts == 0 || path.timeouts * 10 < path.failed.count() * 9 {
             return false;
         }
-        let answers_late = self.total.new.paths.get(name).is_some_and(|new| new.served_late > 0);
+        let answers_late = self.total.new.paths.get(name).is_some_and(|new| new.served_late * 2 >= new.timeouts);
         match self.total.old.paths.get(name).filter(|old| old.served + old.failed.count() > 0) {
             Some(old) => old.served_late * 10 >= old.requests() && (answers_late || self.is_patient),
-            None => answers_late || (self.is_patient && self.knows_paths()),
+            None if self.is_patient => answers_late || self.knows_paths(),
+            None => answers_late && self.knows_paths(),
         }
     }
 

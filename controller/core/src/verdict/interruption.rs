@@ -8,6 +8,8 @@ use types::outcomes::{PathCounts, ReleaseCounts};
 use types::rollout::InterruptedWatch;
 use types::verdict::Outcome;
 
+use super::RouterCounts;
+
 /// The time in its watch after which a good release has shown that it works.
 const PROVEN_AFTER_MS: u64 = 60_000;
 
@@ -27,14 +29,15 @@ pub fn interrupted(watched: &Deployment, watched_ms: u64) -> Option<InterruptedW
 }
 
 /// Give the old release the baseline's record on each path where its own is worse or short. Its `latest` requests there are dropped.
-pub(super) fn prefer(baseline: &ReleaseCounts, old: &mut ReleaseCounts, latest: &mut ReleaseCounts) {
-    for (name, baseline) in &baseline.paths {
+/// With an outside database, a path that it has served may have failed through an outage, and keeps its record.
+pub(super) fn prefer_baseline(total: &mut RouterCounts, latest: &mut ReleaseCounts, has_outside_database: bool) {
+    for (name, baseline) in &total.baseline.paths {
         let stands = |old: &PathCounts| {
             let is_known = old.requests() >= RECORD_REQUESTS_MIN.min(baseline.requests());
-            is_known && missed_percent(old) <= missed_percent(baseline)
+            (is_known && missed_percent(old) <= missed_percent(baseline)) || (has_outside_database && old.served > 0)
         };
-        if !old.paths.get(name).is_some_and(stands) {
-            old.paths.insert(name.clone(), baseline.clone());
+        if !total.old.paths.get(name).is_some_and(stands) {
+            total.old.paths.insert(name.clone(), baseline.clone());
             latest.paths.remove(name);
         }
     }

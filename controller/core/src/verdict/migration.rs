@@ -12,24 +12,29 @@ const LAST_FAILURES_MIN: u64 = 2;
 /// The same for a path that has failed for a while, as after an earlier rollback.
 const LASTING_FAILURES_MIN: u64 = 8;
 
+/// Whether the last requests of a path have failed more than its usual failures explain. Each router's worker has a last one.
+fn has_stopped(path: &PathCounts, usual_failures: u64, usual_served: u64) -> bool {
+    let by_chance = if usual_failures == 0 { 0 } else { 2 + path.latest * usual_failures / usual_served.max(1) / 2 };
+    usual_failures * 10 < usual_served && path.failed_last >= LAST_FAILURES_MIN + by_chance
+}
+
 /// The paths that the old release served before the release command, and failed last. Each has its record from `before`.
 pub(super) fn broken_paths(before: &ReleaseCounts, old: &ReleaseCounts) -> ReleaseCounts {
     let mut broken = ReleaseCounts::default();
-    for (name, path) in &before.paths {
-        let has_worked = path.failed.count() * 10 < path.served && path.failed_last < LAST_FAILURES_MIN;
-        if has_worked && old.paths.get(name).is_some_and(|old| old.failed_last >= LAST_FAILURES_MIN) {
+    for (name, path) in before.paths.iter().filter(|(_, path)| path.failed_last < LAST_FAILURES_MIN) {
+        if old.paths.get(name).is_some_and(|old| has_stopped(old, path.failed.count(), path.served)) {
             broken.paths.insert(name.clone(), path.clone());
         }
     }
     broken
 }
 
-/// A path that the old release once served and failed last, and that the new one serves. It needs no earlier record.
-pub(super) fn mended_path(total: &RouterCounts) -> Option<&String> {
+/// A path that the old release once served and failed last, and that the new one serves. It needs no earlier record. A lasting
+/// failure counts only if the new release `has_run_before`.
+pub(super) fn mended_path(total: &RouterCounts, has_run_before: bool) -> Option<&String> {
     let is_mended = |name: &String, old: &PathCounts| {
-        let earlier_failures = old.failed.count().saturating_sub(old.failed_last);
-        let broke = old.failed_last >= LAST_FAILURES_MIN && earlier_failures * 10 < old.served;
-        let stays_broken = old.failed_last >= LASTING_FAILURES_MIN.max(old.latest) && old.served > 0;
+        let broke = has_stopped(old, old.failed.count().saturating_sub(old.failed_last), old.served);
+        let stays_broken = has_run_before && old.failed_last >= LASTING_FAILURES_MIN.max(old.latest) && old.served > 0;
         (broke || stays_broken) && total.new.paths.get(name).is_some_and(|new| new.served > new.failed.count())
     };
     total.old.paths.iter().find(|(name, old)| is_mended(name, old)).map(|(name, _)| name)

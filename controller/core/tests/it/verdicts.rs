@@ -103,6 +103,8 @@ impl Router {
         let among = |wanted: &[Reply]| latest.iter().filter(|reply| wanted.contains(reply)).count() as u64;
         let counts = self.counts.old.paths.get_mut(path).unwrap();
         counts.latest = latest.len() as u64;
+        counts.failed_last =
+            latest.iter().take_while(|reply| [Reply::Error, Reply::Hang].contains(reply)).count() as u64;
         counts.failed.latest = among(&[Reply::Error, Reply::Hang]);
         counts.rejected.latest = among(&[Reply::Missing]);
     }
@@ -230,6 +232,7 @@ fn healthy(rng: &mut Rng) -> Scenario {
         let start = rng.below(250);
         scenario.outage = Some((start, start + 8 + rng.below(120), pick(rng, &[Reply::Error, Reply::Hang])));
     }
+    scenario.rules.migrates = rng.chance(1, 2);
     scenario
 }
 
@@ -456,6 +459,10 @@ fn release_that_was_replaced_during_its_watch_excuses_no_failure() {
         let last = findings_after(Rules::default(), &cart(baseline), &cart(old), &traffic).remove(59);
         assert_eq!(matches!(last, Finding::Broken(..)), is_broken, "{name}: {last:?}");
     }
+    let outside = Rules { has_outside_database: true, ..Rules::default() };
+    let (baseline, old) = (cart(Some(&working)), cart(Some(&failing_lately)));
+    let restarted = findings_after(outside, &baseline, &old, &[("/cart", Reply::Error, 4)]).remove(59);
+    assert!(!matches!(restarted, Finding::Broken(..)), "{restarted:?}");
 }
 
 #[test]
@@ -512,4 +519,23 @@ fn failures_of_the_old_release_after_a_migration_excuse_nothing() {
     }
     let finding = evaluator.finding(now, Stage::Live);
     assert!(matches!(&finding, Finding::Worse(text) if text.contains("may not help")), "{finding:?}");
+}
+
+#[test]
+fn only_a_migration_that_broke_the_old_release_prevents_a_rollback() {
+    let failing = |served_before, failed, failed_last, latest| {
+        let mut path = PathCounts { failed_last, latest, ..served(served_before) };
+        path.failed.by_client.insert(0, failed);
+        path
+    };
+    for (name, report, has_run_before, is_broken) in [
+        ("a page has failed for days", failing(50, 500, 8, 8), false, true),
+        ("it has failed since the last rollback", failing(50, 500, 8, 8), true, false),
+        ("two of twelve workers had an error last", failing(5_000, 100, 2, 96), false, true),
+    ] {
+        let rules = Rules { migrates: true, has_run_before, ..Rules::default() };
+        let traffic = [("/report", Reply::Page, 4), ("/add", Reply::Error, 4)];
+        let last = findings(rules, &[("/add", served(500)), ("/report", report)], &traffic).remove(59);
+        assert_eq!(matches!(last, Finding::Broken(..)), is_broken, "{name}: {last:?}");
+    }
 }

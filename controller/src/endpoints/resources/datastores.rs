@@ -1,6 +1,7 @@
 //! The status of a datastore, and its owners' operations on it.
 
 pub(crate) mod postgres;
+mod redis;
 
 use api::controller::{DatastoreChange, DatastoreStatus, HowToDeploy, LogMessage, Rows, Tool};
 use api::objects::{ACTIVE_DEPLOYMENTS, ARTIFACTS};
@@ -76,6 +77,9 @@ pub(crate) fn change(
         && let Some(url) = settings.get("backup_url").filter(|url| !url.is_empty())
     {
         try_bucket(controller, call, &found, url)?;
+    }
+    if let DatastoreChange::Set(settings) = asked {
+        redis::check_memory(controller, &found, settings)?;
     }
     let newer = programs(controller, call, &found, asked)?;
     controller.writer.commit(call, || {

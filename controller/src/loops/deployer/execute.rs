@@ -287,6 +287,10 @@ impl Act<'_> {
     pub(super) fn finish(&self, after: Deployment, error: Option<String>) -> Result<Deployment, ApiError> {
         let status = if error.is_some() { DeploymentStatus::Failed } else { DeploymentStatus::Complete };
         let mut after = Deployment { error, ..Act::ended(after, status) };
+        // That watch may have ended by itself meanwhile.
+        let watched =
+            WATCHED_DEPLOYMENTS.get(&self.controller.store, &[after.app.as_str()])?.map(|row| row.value.deployment);
+        after.progress.interrupts.take_if(|interrupted| watched.as_ref() != Some(&interrupted.deployment));
         let watch = self.watch(&after);
         after.progress.verdict = watch.as_ref().map(|watch| Verdict {
             version: self.subject.new.0.version,
@@ -341,7 +345,8 @@ impl Act<'_> {
 
     /// The old formation is as it was; nothing is asked for of the new release any more.
     pub(super) fn fail(&self, after: Deployment) -> Result<Deployment, ApiError> {
-        let after = Act::ended(after, DeploymentStatus::Failed);
+        let mut after = Act::ended(after, DeploymentStatus::Failed);
+        after.progress.interrupts = None;
         let (app, release) = (&self.subject.app, after.new_release.as_str());
         if let Some((old, _)) = &self.subject.old {
             // Somebody may have turned it back just when it was to finish.

@@ -97,7 +97,13 @@ impl Watches {
                 }
                 continue;
             };
-            let (reason, finding) = assess(mirror, inspections, row, record);
+            // The stored warning may be that of an earlier leader.
+            let stored = record.progress.verdict.as_ref().and_then(|verdict| verdict.rollback_warning.clone());
+            let rollback_warning = inspections.rollback_warning(&record.id).or(stored);
+            let (reason, finding) = match (assess(mirror, inspections, row, record), &rollback_warning) {
+                ((Some(reason), _), Some(warning)) => (None, Some(Finding::Worse(format!("{reason}; {warning}")))),
+                (assessed, _) => assessed,
+            };
             if !is_over && let Some(reason) = reason {
                 let (controller, row, record) = (Arc::clone(controller), row.clone(), record.clone());
                 let thread = os::thread::spawn("roll-back", move || roll_back(&controller, &row, record, &reason));
@@ -113,7 +119,7 @@ impl Watches {
             };
             let finding = finding.as_ref().filter(|finding| !(*was_worse && matches!(finding, Finding::Good(_))));
             let until_ms = if is_over { None } else { Some(row.value.until_ms) };
-            let verdict = Verdict { until_ms, ..updated(&before, finding) };
+            let verdict = Verdict { until_ms, rollback_warning, ..updated(&before, finding) };
             let is_stale = verdict != before && now.since(*written_at) >= REFRESH_INTERVAL;
             if (is_over || is_stale || verdict.outcome != before.outcome)
                 && record_verdict(controller, row, Some(&verdict))
@@ -138,17 +144,14 @@ fn assess(
     let wanted = mirror.wanted(record);
     let finding = inspections.finding(&record.id).cloned();
     if let Some(reason) = keeps_crashing(&wanted, &failures) {
-        return match inspections.rollback_warning(&record.id) {
-            Some(warning) => (None, Some(Finding::Worse(format!("{reason}; {warning}")))),
-            None => (Some(reason), finding),
-        };
+        return (Some(reason), finding);
     }
     match (&finding, keeps_exiting(&wanted, &failures)) {
         (Some(Finding::Broken(summary, job)), _) => {
             (Some(Reason::Worse { summary: summary.clone(), job: job.clone() }), finding)
         }
-        (_, Some(reason)) => (None, Some(Finding::Worse(reason.to_string()))),
-        (_, None) => (None, finding),
+        (_, Some(reason)) if !record.rollout.accept_worse => (None, Some(Finding::Worse(reason.to_string()))),
+        _ => (None, finding),
     }
 }
 
@@ -161,7 +164,7 @@ fn updated(before: &Verdict, finding: Option<&Finding>) -> Verdict {
         Some(Finding::Unclear(summary)) if before.outcome < Outcome::Worse => (Outcome::NotJudged, summary),
         Some(Finding::NotJudged(_) | Finding::Unclear(_)) | None => (before.outcome, &before.summary),
     };
-    Verdict { outcome, summary: summary.clone(), ..*before }
+    Verdict { outcome, summary: summary.clone(), ..before.clone() }
 }
 
 /// Write the verdict of a watch, and end the watch unless the verdict is open. Returns whether that was done.

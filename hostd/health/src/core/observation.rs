@@ -199,6 +199,12 @@ pub struct Crash {
 pub struct LastDeployment {
     /// The store's revision at which it was created.
     pub revision: u64,
+    /// Its new release.
+    pub release: ReleaseId,
+    /// Whether its watch has begun again after a rollback.
+    pub is_watched_again: bool,
+    /// Whether the previous release does not fit the migrated data.
+    pub has_rollback_warning: bool,
     /// Its status.
     pub status: DeploymentStatus,
     /// Its error, or the reason for its current wait.
@@ -256,6 +262,8 @@ pub struct Traffic {
     pub requests: u64,
     /// Responses with a 5xx status.
     pub errors: u64,
+    /// Requests whose client left before the response.
+    pub abandoned: u64,
 }
 
 /// A sink or an alert destination that does not receive what it should.

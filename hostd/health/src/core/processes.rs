@@ -256,7 +256,7 @@ fn of_deployment(objects: &Objects, id: &AppId, deployment: &LastDeployment, now
             if age_ms > FAILED_DEPLOYMENT_MS {
                 return None;
             }
-            let next = match evidence.contains(types::verdict::ROLLBACK_MAY_NOT_HELP) {
+            let next = match deployment.has_rollback_warning {
                 true => "lists it; fix the cause and deploy again",
                 false => "lists it; `slipway rollback` deploys the previous release",
             };

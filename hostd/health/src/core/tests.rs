@@ -135,6 +135,9 @@ fn crash(seen: &mut Observation, reason: &DownReason, seconds_ago: &[u64]) {
 
 fn deploy(seen: &mut Observation, status: DeploymentStatus, detail: &str, ago_ms: u64) {
     let last = LastDeployment {
+        release: id(SHOP),
+        is_watched_again: false,
+        has_rollback_warning: false,
         revision: 1,
         status,
         undone: None,
@@ -181,7 +184,7 @@ fn certificate(seen: &mut Observation, expires_ms: u64, is_automatic: bool, erro
 }
 
 fn traffic(seen: &mut Observation, requests: u64, errors: u64) {
-    objects(seen).traffic = Some([(id(SHOP), Traffic { requests, errors })].into());
+    objects(seen).traffic = Some([(id(SHOP), Traffic { requests, errors, abandoned: 0 })].into());
 }
 
 fn hold(seen: &mut Observation, reason: &str) {

@@ -5,14 +5,17 @@ use types::condition::Severity::{Critical, Warning};
 
 use super::observation::{Observation, Traffic};
 use super::report::{Found, Report};
-use crate::limits::{ERROR_PERCENT_CRITICAL, ERROR_PERCENT_MIN, ERRORS_MIN};
+use crate::limits::{ABANDONED_PERCENT_MIN, ERROR_PERCENT_CRITICAL, ERROR_PERCENT_MIN, ERRORS_MIN};
 
 pub(super) fn check(seen: &Observation, report: &mut Report) {
     let Some((objects, traffic)) = seen.objects.as_ref().and_then(|objects| Some((objects, objects.traffic.as_ref()?)))
     else {
         return report.skip("errors/");
     };
-    for (id, Traffic { requests, errors }) in traffic {
+    for (id, Traffic { requests, errors, abandoned }) in traffic {
+        // Browsers cancel some requests all the time. If nearly all end so, the app hangs.
+        let hangs = abandoned > errors && (errors + abandoned) * 100 >= requests * ABANDONED_PERCENT_MIN;
+        let errors = &if hangs { errors + abandoned } else { *errors };
         let percent = errors.saturating_mul(100) / requests.max(&1);
         let Some(app) = objects.apps.get(id).filter(|_| *errors >= ERRORS_MIN && percent >= ERROR_PERCENT_MIN) else {
             continue;
@@ -30,7 +33,12 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
         };
         let cause = report.found.iter().find(|found| is_cause(found));
         let severity = if percent >= ERROR_PERCENT_CRITICAL { Critical } else { Warning };
-        let evidence = format!("{name} answered {errors} of {requests} requests in the last minute with a 5xx status");
+        let evidence = match hangs {
+            true => format!(
+                "{errors} of {requests} requests to {name} in the last minute failed, or their clients gave up waiting"
+            ),
+            false => format!("{name} answered {errors} of {requests} requests in the last minute with a 5xx status"),
+        };
         let subject = objects.subject("app", name.to_string(), Some(id));
         let found = Found::new(format!("errors/{id}"), Fault::ErrorRateHigh, subject, severity, &evidence);
         let next = format!("`slipway log --app {name} --requests` shows the requests and the app's output");

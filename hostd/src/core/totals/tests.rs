@@ -78,8 +78,8 @@ fn records_hold_the_use_since_the_previous_reading() {
     );
     totals.add(at(20), Reading { routers: vec![router(2_000, 6, 2)], ..Reading::default() });
     assert_eq!(web(&totals), ProcessSample { cpu_us: 42, throttled_us: 21, ..ProcessSample::default() });
-    assert_eq!(totals.recent(at(69)), [AppTraffic { app: blog(), requests: 8, errors: 2 }]);
-    assert_eq!(totals.recent(at(70)), [AppTraffic { app: blog(), requests: 1, errors: 0 }]);
+    assert_eq!(totals.recent(at(69)), [AppTraffic { app: blog(), requests: 8, errors: 2, abandoned: 0 }]);
+    assert_eq!(totals.recent(at(70)), [AppTraffic { app: blog(), requests: 1, errors: 0, abandoned: 0 }]);
     assert_eq!(totals.recent(at(80)), []);
 }
 

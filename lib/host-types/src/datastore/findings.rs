@@ -22,6 +22,21 @@ pub struct Findings {
     /// Whether a page has failed its checksum since all pages were last read without a failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checksum_failed: Option<bool>,
+    /// For PostgreSQL, the state of the member's connection pool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool: Option<PoolState>,
+}
+
+/// Whether clients of a connection pool have waited 5 s for a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum PoolState {
+    /// None has.
+    Free,
+    /// Those of the read URL have.
+    ReadersWait,
+    /// Those of the pool's URL have.
+    Full,
 }
 
 impl Findings {
@@ -63,6 +78,9 @@ pub struct LongSession {
     pub id: Option<u64>,
     /// Whether it is only the likeliest holder of a lock, because the engine does not list the holders.
     pub is_guess: bool,
+    /// Whether other sessions may be the holder too.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub has_rivals: bool,
     /// The time that this has lasted at least, in seconds.
     pub seconds: u32,
     /// Whether it waits for its client.
@@ -100,6 +118,9 @@ pub struct IntegerKey {
     /// Whether there are too many such columns to list them all.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub has_more_columns: bool,
+    /// Whether a column of MySQL has attributes that a change of its type would drop, such as a comment.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub has_attributes: bool,
     /// Whether the column is unsigned.
     pub is_unsigned: bool,
 }

@@ -29,6 +29,9 @@ pub struct PostgresSpec {
 }
 
 impl PostgresSpec {
+    /// The default of the setting `pool_size`.
+    pub const POOL_SIZE: u32 = 20;
+
     /// The locale whose order does not depend on a library.
     pub const DEFAULT_LOCALE: &'static str = "C.UTF-8";
 

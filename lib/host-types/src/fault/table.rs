@@ -677,7 +677,7 @@ faults! {
             ["`slipway task show NAME` lists its runs"];
         /// An app answers many requests with a 5xx status.
         ErrorRateHigh = "error_rate_high", Unavailable,
-            "In the last minute, at least 10 responses and 5% of all had a 5xx status, from the app or from the router.",
+            "In the last minute, at least 10 responses and 5% of all had a 5xx status, from the app or from the router, or nearly all clients gave up waiting.",
             ["`slipway log --requests` shows the requests and the app's output"];
         /// A sink does not receive all log lines.
         SinkFailing = "sink_failing", Unavailable,

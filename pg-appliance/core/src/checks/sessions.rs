@@ -27,6 +27,8 @@ pub enum Work {
     App,
     /// A dump, or the load of one. It may wait for a slow network.
     Dump,
+    /// The load of a dump into MariaDB, which keeps a table locked through many short transactions.
+    Load,
     /// A statement or a transaction that changes the schema.
     SchemaChange,
     /// Autovacuum, a backup or replication. Apps cannot end it.
@@ -60,7 +62,7 @@ impl Session {
         match self.work {
             Work::App => false,
             Work::SchemaChange => self.idle_s < BLOCKED_S,
-            Work::Dump | Work::Platform => true,
+            Work::Dump | Work::Load | Work::Platform => true,
         }
     }
 }
@@ -90,13 +92,16 @@ fn root_of<'a>(waiter: &Session, sessions: &BTreeMap<u64, &'a Session>) -> Optio
     roots.into_iter().max_by_key(|root| (!root.is_maintenance(), root.open_s))
 }
 
-/// The likeliest holder of a lock that a session has waited for. Its transaction began before the wait did, and is one that
-/// was left open, or else maintenance, or else the oldest.
-fn likely_holder(waiting_s: u32, sessions: &[Session]) -> Option<&Session> {
+/// The sessions that may hold a lock that another has waited for. Their transactions began before the wait did.
+fn possible_holders(waiting_s: u32, sessions: &[Session]) -> impl Iterator<Item = &Session> {
     let running = sessions.iter().filter(|session| session.waiting_s.is_none() && session.work != Work::Platform);
-    // The load of a dump keeps a table locked through many short transactions.
-    let older = running.filter(|session| session.open_s >= waiting_s.max(BLOCKED_S) || session.work == Work::Dump);
-    older.max_by_key(|session| (session.idle_s >= BLOCKED_S, session.is_maintenance(), session.open_s))
+    running.filter(move |session| session.open_s >= waiting_s.max(BLOCKED_S) || session.work == Work::Load)
+}
+
+/// The likeliest of those: one that was left open, or else maintenance, or else the oldest.
+fn likely_holder(waiting_s: u32, sessions: &[Session]) -> Option<&Session> {
+    let possible = possible_holders(waiting_s, sessions);
+    possible.max_by_key(|session| (session.idle_s >= BLOCKED_S, session.is_maintenance(), session.open_s))
 }
 
 /// The most urgent cause of a long wait. The `last` one stays for as long as it blocks any statement, because lock
@@ -113,6 +118,7 @@ pub(super) fn blocker(last: Option<LongSession>, sessions: &[Session]) -> Option
         }
         let root = if waiter.is_holder_unknown { likely_holder(seconds, sessions) } else { root_of(waiter, &by_id) };
         let id = root.filter(|root| root.work != Work::Platform).map(|root| root.id);
+        let has_rivals = waiter.is_holder_unknown && possible_holders(seconds, sessions).count() > 1;
         if let Some(last) = last
             && id.is_some()
             && last.id == id
@@ -126,6 +132,7 @@ pub(super) fn blocker(last: Option<LongSession>, sessions: &[Session]) -> Option
         found.push(LongSession {
             id,
             is_guess: waiter.is_holder_unknown && id.is_some(),
+            has_rivals,
             seconds: step(seconds),
             is_idle: root.is_some_and(|root| root.idle_s >= BLOCKED_S),
             is_maintenance,

@@ -123,6 +123,7 @@ fn settings(controller: &Controller, record: &Deployment) -> Result<Settings, Ap
             accepts_worse: record.rollout.accept_worse,
             has_outside_database,
             migrates: release.processes.keys().any(|kind| kind.as_str() == COMMAND_TYPE),
+            has_run_before: record.progress.command.is_none(),
             is_watched_again: record.progress.is_watched_again,
         },
         is_sticky: routes::of_app(store, &app)?.iter().any(|route| route.sticky),

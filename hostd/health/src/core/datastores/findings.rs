@@ -3,7 +3,7 @@
 use types::Fault;
 use types::condition::Severity::{self, Critical, Info, Warning};
 use types::condition::Subject;
-use types::datastore::{Activity, IntegerKey, Kind, LongSession, View};
+use types::datastore::{Activity, IntegerKey, Kind, LongSession, PoolState, View};
 
 use super::remedies::Remedies;
 use crate::core::observation::Objects;
@@ -11,7 +11,7 @@ use crate::core::report::{Found, Report};
 use crate::limits::{FULL_PERCENT_CRITICAL, LONG_HOLD_MS, RELEASE_COMMAND_S_MAX, WRAPAROUND_PERCENT_CRITICAL};
 
 /// The last parts of the ids of the conditions that come from [`Activity`].
-const OF_ACTIVITY: [&str; 5] = ["connections", "blocked", "transaction", "wraparound", "memory"];
+const OF_ACTIVITY: [&str; 6] = ["connections", "pool", "blocked", "transaction", "wraparound", "memory"];
 
 /// The time for which a dump or a migration may use up the connections without an alert.
 const PILE_UP_S_MAX: u32 = 5 * 60;
@@ -46,6 +46,7 @@ pub(super) fn check(objects: &Objects, view: &View, report: &mut Report) {
         Some(activity) => {
             checked.limits(activity, report);
             checked.sessions(activity, report);
+            checked.pools(activity.memory_bytes, report);
         }
         None => OF_ACTIVITY.iter().for_each(|name| report.skip(checked.id(name))),
     }
@@ -89,13 +90,13 @@ impl Checked<'_> {
             // Connections pile up behind a lock, which is reported within the longer hold time.
             let is_explained = activity
                 .blocker
-                .is_some_and(|blocker| self.severity_of(blocker) == Warning || blocker.seconds < PILE_UP_S_MAX);
+                .is_some_and(|blocker| self.severity_of_blocker(blocker) == Warning || blocker.seconds < PILE_UP_S_MAX);
             report.add(found.hold(LONG_HOLD_MS).effect_if(is_explained));
         }
         if let Some(wraparound) = &activity.wraparound {
             let percent = wraparound.percent;
             let mut evidence =
-                format!("{title} has used {percent} % of its transaction IDs, and refuses writes at 100 %");
+                format!("{title} has used at least {percent} % of its transaction IDs, and refuses writes at 100 %");
             if let Some(name) = &wraparound.database {
                 evidence += &format!("; the oldest is in the database {name}");
             }
@@ -107,7 +108,8 @@ impl Checked<'_> {
             report.add(found.next(self.remedies.vacuum(wraparound)));
         }
         if let Some(percent) = activity.memory_percent {
-            let evidence = format!("{title} has used {percent} % of its memory for keys, and refuses writes at 100 %");
+            let evidence =
+                format!("{title} has used at least {percent} % of its memory for keys, and refuses writes at 100 %");
             let severity = severity_at(percent, FULL_PERCENT_CRITICAL);
             let found = self.found("memory", Fault::DatastoreMemoryLow, severity, &evidence);
             report.add(found.next(self.remedies.more_memory(activity.memory_bytes)));
@@ -118,6 +120,26 @@ impl Checked<'_> {
     fn severity_of(&self, session: LongSession) -> Severity {
         let may_be_migration = self.is_deploying && session.seconds < RELEASE_COMMAND_S_MAX;
         if session.is_overdue && !may_be_migration { Warning } else { Info }
+    }
+
+    /// A migration does not wait for its client while it blocks others.
+    fn severity_of_blocker(&self, blocker: LongSession) -> Severity {
+        if blocker.is_idle && blocker.is_overdue { Warning } else { self.severity_of(blocker) }
+    }
+
+    /// Every member has a pool, and clients use any of them.
+    fn pools(&self, memory_bytes: u64, report: &mut Report) {
+        let known = Vec::from_iter(self.view.members.values().filter_map(|member| member.report.findings.pool));
+        let (url, next) = match known.iter().max() {
+            None => return report.skip(self.id("pool")),
+            Some(PoolState::Free) => return,
+            Some(PoolState::ReadersWait) => ("read URL", self.remedies.more_readers(memory_bytes)),
+            Some(PoolState::Full) => ("pool's URL", self.remedies.larger_pool(memory_bytes)),
+        };
+        let evidence = format!("clients of the {url} of {} wait over 5 s for a connection", self.title);
+        let found = self.found("pool", Fault::DatastoreConnectionsLow, Warning, &evidence).next(next);
+        let is_explained = report.has(&self.id("blocked")) || report.has(&self.id("connections"));
+        report.add(found.hold(LONG_HOLD_MS).effect_if(is_explained));
     }
 
     fn sessions(&self, activity: &Activity, report: &mut Report) {
@@ -134,7 +156,7 @@ impl Checked<'_> {
             if blocker.is_maintenance {
                 evidence += ", during a dump, a migration or a vacuum";
             }
-            let severity = self.severity_of(blocker);
+            let severity = self.severity_of_blocker(blocker);
             if severity == Warning {
                 alerting = blocker.id;
             }
@@ -156,8 +178,10 @@ impl Checked<'_> {
             (None, Some(sequence)) => format!("the sequence {}", sequence.join(".")),
             (None, None) => "a key".to_owned(),
         };
-        let evidence =
-            format!("{name} in {} has used {} % of its values, and inserts fail at 100 %", self.title, key.percent);
+        let evidence = format!(
+            "{name} in {} has used at least {} % of its values, and inserts fail at 100 %",
+            self.title, key.percent
+        );
         let severity = severity_at(key.percent, FULL_PERCENT_CRITICAL);
         self.found("key", Fault::DatastoreKeyLow, severity, &evidence).next(self.remedies.widen(key))
     }

@@ -33,13 +33,20 @@ impl<'a> Remedies<'a> {
     }
 
     pub(super) fn more_connections(&self, limit: u32, memory_bytes: u64) -> String {
-        let (reserved, bytes_each, alternative) = match self.wanted.kind {
-            Kind::Postgres => (PostgresSpec::RESERVED_CONNECTIONS, 4 << 20, "connect through the pool's URL"),
-            Kind::Mysql | Kind::Redis => (0, 6 << 20, "make the app's connection pools smaller"),
+        let alternative = match self.wanted.kind {
+            Kind::Postgres => "connect through the pool's URL",
+            Kind::Mysql | Kind::Redis => "make the app's connection pools smaller",
         };
-        let current = limit.saturating_add(reserved);
-        if current >= CONNECTIONS_MAX {
-            return format!("the limit cannot be raised, so {alternative}");
+        format!("{}; otherwise {alternative}", self.raise_limit(limit, memory_bytes))
+    }
+
+    fn raise_limit(&self, limit: u32, memory_bytes: u64) -> String {
+        let (reserved, bytes_each) = match self.wanted.kind {
+            Kind::Postgres => (PostgresSpec::RESERVED_CONNECTIONS, 4 << 20),
+            Kind::Mysql | Kind::Redis => (0, 6 << 20),
+        };
+        if limit.saturating_add(reserved) >= CONNECTIONS_MAX {
+            return "the limit cannot be raised".to_owned();
         }
         let count = (limit * 2 + reserved).min(CONNECTIONS_MAX);
         let mut settings = format!("set max_connections={count}");
@@ -49,7 +56,34 @@ impl<'a> Remedies<'a> {
         }
         let restarts = self.wanted.kind == Kind::Postgres || needed_bytes > memory_bytes;
         let cost = if restarts { ", with a restart" } else { "" };
-        format!("`{}` raises the limit{cost}; or {alternative}", self.command(&settings))
+        format!("`{}` raises the limit{cost}", self.command(&settings))
+    }
+
+    /// The connections that apps may have, if the plan sets them.
+    fn usable_connections(&self) -> Option<u32> {
+        Some(self.wanted.postgres.max_connections?.saturating_sub(PostgresSpec::RESERVED_CONNECTIONS))
+    }
+
+    pub(super) fn larger_pool(&self, memory_bytes: u64) -> String {
+        let size =
+            self.wanted.settings.get("pool_size").and_then(|size| size.parse().ok()).unwrap_or(PostgresSpec::POOL_SIZE);
+        let top = format!("`{}` shows the transactions that fill it", self.command("top"));
+        match self.usable_connections() {
+            // A quarter stays for the other URLs.
+            Some(usable) if size >= usable * 3 / 4 => format!("{}; {top}", self.raise_limit(usable, memory_bytes)),
+            usable => {
+                let size = (size * 2).min(usable.map_or(u32::MAX, |usable| usable * 3 / 4));
+                format!("`{}` enlarges the pool; {top}", self.command(&format!("set pool_size={size}")))
+            }
+        }
+    }
+
+    pub(super) fn more_readers(&self, memory_bytes: u64) -> String {
+        let close = "make the app keep fewer connections to that URL";
+        match self.usable_connections() {
+            Some(usable) => format!("{}; otherwise {close}", self.raise_limit(usable, memory_bytes)),
+            None => close.to_owned(),
+        }
     }
 
     pub(super) fn more_memory(&self, memory_bytes: u64) -> String {
@@ -71,6 +105,12 @@ impl<'a> Remedies<'a> {
                 "a client may have run LOCK TABLES; `{restart}` ends all sessions and their locks, and {top}"
             );
         };
+        if session.has_rivals {
+            return format!(
+                "MariaDB does not say which open transaction holds it; `{}` lists them, and its option --kill ends one",
+                self.command("top")
+            );
+        }
         // A client could not connect while the waiting statements hold all connections.
         let command = self.command(&format!("top --kill {id}"));
         let end = format!("`{command}` ends session {id}, and rolls its transaction back");
@@ -110,9 +150,14 @@ impl<'a> Remedies<'a> {
                 }
                 statements.push(format!(r#"alter sequence "{schema}"."{sequence}" as bigint no maxvalue"#));
             }
+            (None, [[schema, table, column]]) if key.has_attributes => {
+                return format!(
+                    "in a migration, change {schema}.{table}.{column} to bigint, and keep its other attributes"
+                );
+            }
             (None, [[schema, table, column]]) => {
                 let sign = if key.is_unsigned { " unsigned" } else { "" };
-                statements.push("set sql_mode = ansi_quotes".to_owned());
+                statements.push("set sql_mode = ansi_quotes, max_statement_time = 0".to_owned());
                 statements.push(format!(
                     r#"alter table "{schema}"."{table}" modify "{column}" bigint{sign} not null auto_increment"#
                 ));
@@ -126,9 +171,16 @@ impl<'a> Remedies<'a> {
                 );
             }
         }
-        let command = self.sql(&[&statements.join("; ")]);
+        let script = statements.join("; ");
+        let (command, views) = match key.sequence {
+            Some(_) => (
+                self.sql(&["set statement_timeout = 0", &script]),
+                ", and a view of these columns must be dropped first",
+            ),
+            None => (self.sql(&[&script]), ""),
+        };
         let rest = if key.has_more_columns { ", and the next command then covers more columns" } else { "" };
-        format!("`{command}` widens it{rest}; each table is locked while it is rewritten")
+        format!("`{command}` widens it{rest}; each table is locked while it is rewritten{views}")
     }
 
     pub(super) fn replace_primary(&self) -> String {

@@ -130,15 +130,16 @@ fn failed_deployment_expires_unless_another_follows() {
 
 #[test]
 fn each_worse_release_has_an_alert_of_its_own() {
-    let condition = |revision, evidence: &str| {
+    let condition = |revision, has_rollback_warning| {
         let mut seen = healthy();
         deploy(&mut seen, DeploymentStatus::Complete, "", MINUTE);
         for deployment in seen.deployments.iter_mut().flat_map(BTreeMap::values_mut) {
-            (deployment.revision, deployment.worse) = (revision, Some(evidence.to_owned()));
+            (deployment.revision, deployment.worse) = (revision, Some("it fails".to_owned()));
+            deployment.has_rollback_warning = has_rollback_warning;
         }
         check(&seen).found.remove(0).condition
     };
-    let (first, second) = (condition(1, "it fails"), condition(2, types::verdict::ROLLBACK_MAY_NOT_HELP));
+    let (first, second) = (condition(1, false), condition(2, true));
     assert_ne!(first.id, second.id);
     assert!(first.next.contains("slipway rollback") && !second.next.contains("slipway rollback"));
 }

@@ -106,7 +106,7 @@ fn shared_datastore_belongs_to_all_its_apps() {
     apps.insert(blog.clone(), AppState { name: id("blog"), ..apps[&id::<AppId>(SHOP)].clone() });
     apps.get_mut(&id::<AppId>(DATABASE)).unwrap().users.push(blog.clone());
     objects(&mut seen).datastores[0].members.clear();
-    objects(&mut seen).traffic = Some([(blog.clone(), Traffic { requests: 50, errors: 50 })].into());
+    objects(&mut seen).traffic = Some([(blog.clone(), Traffic { requests: 50, errors: 50, abandoned: 0 })].into());
     let name = "postgres-1".to_owned();
     seen.cluster.backups =
         vec![BackupProblem { name, app: Some(id(SHOP)), message: String::new(), hint: String::new() }];

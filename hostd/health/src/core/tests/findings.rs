@@ -1,12 +1,19 @@
 //! The conditions that come from the findings of a datastore's members.
 
 use types::condition::Condition;
-use types::datastore::{Activity, Findings, IntegerKey, LongSession, Wraparound};
+use types::datastore::{Activity, Findings, IntegerKey, LongSession, PoolState, Wraparound};
 
 use super::*;
 
-const STUCK: LongSession =
-    LongSession { id: Some(7), is_guess: false, seconds: 300, is_idle: true, is_maintenance: false, is_overdue: true };
+const STUCK: LongSession = LongSession {
+    id: Some(7),
+    is_guess: false,
+    has_rivals: false,
+    seconds: 300,
+    is_idle: true,
+    is_maintenance: false,
+    is_overdue: true,
+};
 
 fn findings(seen: &mut Observation, slot: u8) -> &mut Findings {
     &mut objects(seen).datastores[0].members.get_mut(&slot).unwrap().report.findings
@@ -38,6 +45,10 @@ fn only(kind: Kind, inject: impl FnOnce(&mut Observation)) -> Condition {
 fn each_finding_is_one_alert_of_the_app() {
     let cases: &[(Fault, Severity, Inject)] = &[
         (Fault::DatastoreConnectionsLow, Warning, |seen| activity(seen).connection_limit = Some(40)),
+        (Fault::DatastoreConnectionsLow, Warning, |seen| {
+            activity(seen);
+            findings(seen, 2).pool = Some(PoolState::ReadersWait);
+        }),
         (Fault::DatastoreOldTransaction, Warning, |seen| activity(seen).old_transaction = Some(STUCK)),
         (Fault::DatastoreBlocked, Warning, |seen| {
             activity(seen).blocker = Some(STUCK);
@@ -70,8 +81,9 @@ fn migration_is_a_note_until_it_is_overdue() {
         found.severity
     };
     assert_eq!(severity(LongSession { is_maintenance: true, is_overdue: false, ..STUCK }, false), Info);
-    assert_eq!(severity(STUCK, true), Info);
-    assert_eq!(severity(LongSession { seconds: 3_600, ..STUCK }, true), Warning);
+    assert_eq!(severity(LongSession { is_idle: false, ..STUCK }, true), Info);
+    assert_eq!(severity(LongSession { is_idle: false, seconds: 3_600, ..STUCK }, true), Warning);
+    assert_eq!(severity(STUCK, true), Warning);
 }
 
 #[test]
@@ -99,8 +111,12 @@ fn finding_ends_only_when_its_check_has_run() {
     objects(&mut down).datastores[0].members.clear();
     assert!(check(&down).merge(stored.clone()).ends_with(&stored));
 
-    *findings(&mut seen, 1) =
-        Findings { activity: Some(Activity::default()), keys: Some(Vec::new()), checksum_failed: Some(false) };
+    *findings(&mut seen, 1) = Findings {
+        activity: Some(Activity::default()),
+        keys: Some(Vec::new()),
+        checksum_failed: Some(false),
+        pool: Some(PoolState::Free),
+    };
     assert_eq!(check(&seen).merge(stored), []);
 }
 
@@ -144,7 +160,7 @@ fn finding_hides_no_other_alert() {
     };
     let failing = alerts(|seen| {
         key(seen, 95, &["orders"]);
-        objects(seen).traffic = Some([(id(SHOP), Traffic { requests: 100, errors: 100 })].into());
+        objects(seen).traffic = Some([(id(SHOP), Traffic { requests: 100, errors: 5, abandoned: 90 })].into());
     });
     assert_eq!(failing, [Fault::DatastoreKeyLow, Fault::ErrorRateHigh]);
     let piled_up = alerts(|seen| {
