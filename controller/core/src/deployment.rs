@@ -27,7 +27,7 @@ use types::{JobId, ProcessType};
 
 use crate::barrier::Pace;
 
-pub use machine::{Deployer, keeps_crashing, keeps_exiting};
+pub use machine::{Deployer, has_crashed_again, keeps_crashing, keeps_exiting};
 pub use reason::{Reason, Waiting};
 pub use rehearsal::{Stage, rehearse};
 pub use report::{Report, Stray, stray_data, strays};

@@ -309,6 +309,7 @@ impl Evaluator {
         let silent = self.silences.silent_type(now);
         if let Some(silent) = &silent
             && !self.awaits_recovery
+            && self.unfit_path.is_none()
             && !(silent.fails_check && self.rules.has_outside_database)
         {
             return Finding::Broken(silent.text.clone(), Some(silent.job.clone()));
@@ -377,7 +378,7 @@ impl Evaluator {
             let lasts = periods.iter().all(|period| comparison.of(&period.counts, scope).share() >= share * 2.0 / 3.0);
             let evidence = comparison.of(&sum.counts, scope);
             if lasts && evidence.shows(share) && comparison.of(latest, scope).misses > 0 {
-                return Some(evidence);
+                return Some(evidence.within(sum.duration));
             }
         }
         None

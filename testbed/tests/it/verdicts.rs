@@ -188,6 +188,12 @@ fn cluster_worker_that_is_gone_or_exits_is_noticed() {
     let is_worse = || Some(app.slipway_here(&["info"]).ok()).filter(|info| info.contains(" worse: worker ended"));
     wait_until("the verdict", VERDICT, is_worse);
 
+    let _ = app.slipway_here(&["scale", "web=8"]).ok();
+    let _ = push("worker: sh -c 'sleep 12; exit 1'").ok();
+    let is_worse =
+        || Some(app.slipway_here(&["info"]).ok()).filter(|info| info.contains(" worse: worker ended 2 times"));
+    wait_until("the verdict", VERDICT, is_worse);
+
     app.change(&[("requirements.txt", "not a requirement\n")]);
     let _ = app.push().failed();
     assert!(app.slipway_here(&["deployments", "show", "--wait"]).failed().contains("build_failed"));

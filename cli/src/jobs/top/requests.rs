@@ -69,7 +69,10 @@ pub(super) fn show(context: &Context, options: &Options) -> Result<()> {
             .into());
     } else {
         let period = term::duration(Duration::from_secs(range_s.into()));
-        term::note(&format!("no request to {} was logged in the last {period}; --since looks further back", app.name));
+        term::note(&format!(
+            "no request to {} was logged in the last {period}; one that hangs is logged when it ends, and --since looks further back",
+            app.name
+        ));
     }
     for note in notes(&breakdown) {
         term::note(&note);

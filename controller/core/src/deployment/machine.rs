@@ -384,11 +384,25 @@ fn too_many(wanted: &Counts, failures: &[&Failure]) -> Option<Reason> {
 /// through a fault of their host, say nothing about the release.
 #[must_use]
 pub fn keeps_crashing(wanted: &Counts, failures: &[Failure]) -> Option<Reason> {
+    too_many(wanted, &crashes(failures))
+}
+
+/// Returns the crashes of a process type as a reason, if it has had more than it has jobs. They may be too few to undo the deployment.
+#[must_use]
+pub fn has_crashed_again(wanted: &Counts, failures: &[Failure]) -> Option<Reason> {
+    wanted.iter().find_map(|(kind, jobs)| {
+        let mut own = crashes(failures);
+        own.retain(|crash| crash.process_type == *kind);
+        own.last().filter(|_| own.len() > *jobs as usize).map(|last| crashed(last, own.len()))
+    })
+}
+
+fn crashes(failures: &[Failure]) -> Vec<&Failure> {
     let is_crash = |failure: &&Failure| {
         let is_hosts_fault = matches!(failure.reason.fault(), Some(Fault::HostLost | Fault::HostOutOfMemory));
         failure.reason.fault().is_some() && !is_hosts_fault && !failure.lived.is_zero()
     };
-    too_many(wanted, &Vec::from_iter(failures.iter().filter(is_crash)))
+    failures.iter().filter(is_crash).collect()
 }
 
 /// Returns the jobs' exits with 0 as a reason, if so many come at once that their process type does not run. A worker may be meant to

@@ -4,6 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use types::outcomes::{Misses, OTHER_PATHS, PathCounts};
 
@@ -106,6 +107,8 @@ pub(super) struct Evidence {
     is_blind: bool,
     /// Whether it is about some paths only.
     is_partial: bool,
+    /// The time that it covers, if that is only the latest.
+    period: Option<Duration>,
     paths: Vec<PathMisses>,
 }
 
@@ -154,6 +157,16 @@ impl Evidence {
         clients
     }
 
+    pub(super) fn within(self, period: Duration) -> Evidence {
+        Evidence { period: Some(period), ..self }
+    }
+
+    /// Whether one client has more than two thirds of the misses.
+    fn is_mostly_one_client(&self) -> bool {
+        let clients = self.clients();
+        clients.first().is_some_and(|most| *most * 3.0 > clients.iter().sum::<f64>() * 2.0)
+    }
+
     /// The evidence in a line.
     pub(super) fn summary(&self) -> String {
         let what = match self.misses {
@@ -173,9 +186,14 @@ impl Evidence {
             format!("{name} ({} of {})", path.misses, path.requests)
         };
         let named = Vec::from_iter(paths.iter().take(PATHS_NAMED_MAX).map(describe)).join(", ");
-        let source = if self.clients().len() == 1 { ", all from one client" } else { "" };
+        let source = match self.clients().len() {
+            1 => ", all from one client",
+            _ if self.is_mostly_one_client() => ", most from one client",
+            _ => "",
+        };
+        let period = self.period.map(|period| format!("in {} s, ", period.as_secs())).unwrap_or_default();
         let part = if self.is_partial { " to some paths" } else { "" };
-        format!("{} of {} requests{part} {what}{source}, {before}: {named}", self.misses, self.requests)
+        format!("{period}{} of {} requests{part} {what}{source}, {before}: {named}", self.misses, self.requests)
     }
 }
 
@@ -264,6 +282,10 @@ impl Comparison<'_> {
         if self.clients == Clients::Several {
             let clients = evidence.clients();
             evidence.discounted = clients.first().unwrap_or(&0.0) - clients.get(1).unwrap_or(&0.0);
+            // The others wait behind that client's requests.
+            if evidence.timeouts * 2 > evidence.misses && evidence.is_mostly_one_client() {
+                evidence.discounted = clients.iter().sum();
+            }
         }
         evidence
     }

@@ -43,21 +43,23 @@ impl Comparison<'_> {
         ))
     }
 
-    /// A path that many clients request in vain and none did before, such as a new stylesheet, in words.
+    /// A path that many clients request in vain and hardly any did before, such as a new stylesheet, in words. The old release has had
+    /// a few such requests during the switch.
     pub(super) fn missing_path(&self, new: &ReleaseCounts) -> Option<String> {
-        let requests = new.total(PathCounts::requests);
+        let (requests, old_requests) = (new.total(PathCounts::requests), self.total.old.total(PathCounts::requests));
         let is_missing = |(name, path): &(&String, &PathCounts)| {
             let rejected = path.rejected.count();
             let clients = path.rejected.by_client.values().filter(|count| **count * 30 >= rejected).count();
-            let is_new = *name != OTHER_PATHS && !self.total.old.paths.contains_key(*name) && path.served == 0;
-            is_new && rejected >= MISSING_REQUESTS_MIN && rejected * 10 >= requests && clients >= MISSING_CLIENTS_MIN
+            let is_wanted =
+                rejected >= MISSING_REQUESTS_MIN && rejected * 10 >= requests && clients >= MISSING_CLIENTS_MIN;
+            // At this share, the old release would have had so many.
+            let expected = rejected * old_requests / requests.max(1);
+            let before = self.total.old.paths.get(*name).map_or(0, |old| old.rejected.count());
+            is_wanted && *name != OTHER_PATHS && path.served * 10 < rejected && expected >= (before + 1) * 5
         };
-        if !self.knows_paths() {
-            return None;
-        }
         let (name, path) = new.paths.iter().find(is_missing)?;
         Some(format!(
-            "{} of {requests} requests got a client error such as 404 on {name}, which nobody requested before",
+            "{} of {requests} requests got a client error such as 404 on {name}, which was rare before",
             path.rejected.count()
         ))
     }

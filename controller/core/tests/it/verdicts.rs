@@ -480,7 +480,9 @@ fn waits_and_client_errors_count_by_what_the_path_did_before() {
     let mut polled = PathCounts { timeouts: 90, served_late: 90, ..served(10) };
     polled.failed.by_client.insert(0, 90);
     let mut lacking = served(0);
-    lacking.rejected.by_client.insert(0, 5);
+    lacking.rejected.by_client.insert(0, 200);
+    let mut switching = served(0);
+    switching.rejected.by_client.insert(0, 3);
     for (name, before, reply, requests, last) in [
         ("new long polls", None, Reply::Late, 20, r#"Good("0 of"#),
         ("old long polls", Some(polled), Reply::Late, 20, r#"Good("0 of"#),
@@ -494,6 +496,7 @@ fn waits_and_client_errors_count_by_what_the_path_did_before() {
             r#"Unclear("59 of 59 requests to /other got 401"#,
         ),
         ("a new stylesheet is missing", None, Reply::Missing, 4, "Worse"),
+        ("the old release lacked it during the switch", Some(switching), Reply::Missing, 4, "Worse"),
         ("an icon has always been missing", Some(lacking), Reply::Missing, 4, "Good"),
         ("one client guesses", None, Reply::Missing, 1, "Good"),
     ] {
@@ -538,4 +541,14 @@ fn only_a_migration_that_broke_the_old_release_prevents_a_rollback() {
         let last = findings(rules, &[("/add", served(500)), ("/report", report)], &traffic).remove(59);
         assert_eq!(matches!(last, Finding::Broken(..)), is_broken, "{name}: {last:?}");
     }
+}
+
+#[test]
+fn visitors_who_wait_behind_one_clients_flood_roll_nothing_back() {
+    let old = [("/", served(500)), ("/report", served(50))];
+    let flood = [("/report", Reply::Hang, 1); 30];
+    let last =
+        |traffic: &[_]| findings(Rules::default(), &old, &[traffic, &[("/", Reply::Hang, 4)]].concat()).remove(59);
+    assert!(matches!(last(&flood), Finding::Worse(text) if text.contains("most from one client")));
+    assert!(matches!(last(&[]), Finding::Broken(text, _) if text.starts_with("in 3")));
 }

@@ -10,9 +10,10 @@ use std::thread::JoinHandle;
 
 use api::host::JOB_ANSWER;
 use controller_core::verdict::{Evaluator, Finding, SAMPLE_INTERVAL, Sample, Stage};
-use stdx::Instant;
+use stdx::{Instant, IntoTree as _};
 use types::app::{Deployment, DeploymentStatus};
 use types::readiness::Answer;
+use types::rollout::CommandState;
 use types::verdict::Outcome;
 use types::{AppId, DeploymentId, JobId};
 
@@ -57,6 +58,11 @@ pub(super) struct Inspections {
 pub(super) fn applies_to(record: &Deployment) -> bool {
     let is_wanted = record.progress.share.is_some() || record.rollout.watch_s != Some(0);
     record.progress.compares && is_wanted && record.status != DeploymentStatus::RollingBack
+}
+
+fn is_migrating(record: &Deployment) -> bool {
+    let command = record.progress.command.as_ref();
+    !record.status.is_final() && command.is_some_and(|command| command.state != CommandState::Wanted)
 }
 
 impl Inspections {
@@ -130,9 +136,15 @@ impl Inspections {
     pub(super) fn evaluate(&mut self, controller: &Controller, mirror: &Mirror) -> bool {
         let Some(survey) = self.survey.take() else { return false };
         let now = os::clock::now();
+        let migrating = self.all.values().map(|one| &one.record).filter(|record| is_migrating(record));
+        let migrating = migrating.map(|record| (record.app.clone(), record.id.clone())).into_map();
         for (id, found) in survey.0 {
             let Some(inspection) = self.all.get_mut(&id) else { continue };
-            let outage = inspection.outage(mirror, &found.links);
+            let mut outage = inspection.outage(mirror, &found.links);
+            // The release command of its successor may lock or change its tables.
+            if migrating.get(&inspection.record.app).is_some_and(|successor| *successor != id) {
+                outage = Some("the schema that it expects".to_owned());
+            }
             if let (Some(settings), None) = (found.settings, &inspection.evaluator) {
                 let mut evaluator = Evaluator::new(settings.rules);
                 // The previous leader may have died together with a database.

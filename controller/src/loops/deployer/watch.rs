@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use api::objects::{DEPLOYMENTS, WATCHED_DEPLOYMENTS};
-use controller_core::deployment::{Reason, keeps_crashing, keeps_exiting};
+use controller_core::deployment::{Reason, has_crashed_again, keeps_crashing, keeps_exiting};
 use controller_core::verdict::Finding;
 use stdx::Instant;
 use store_client::table::{Row, TableEvent};
@@ -146,7 +146,7 @@ fn assess(
     if let Some(reason) = keeps_crashing(&wanted, &failures) {
         return (Some(reason), finding);
     }
-    match (&finding, keeps_exiting(&wanted, &failures)) {
+    match (&finding, has_crashed_again(&wanted, &failures).or_else(|| keeps_exiting(&wanted, &failures))) {
         (Some(Finding::Broken(summary, job)), _) => {
             (Some(Reason::Worse { summary: summary.clone(), job: job.clone() }), finding)
         }
@@ -200,7 +200,7 @@ fn roll_back(controller: &Controller, row: &Row<Watch>, failed: Deployment, reas
         Err(error) if error.retryable || error.code == Code::Conflict => return,
         Err(error) => error.message,
     };
-    log::warn!(deployment:% = id, obstacle; "a release that has failed cannot be rolled back");
+    log::warn!(deployment:% = id, obstacle:% = obstacle; "a release that has failed cannot be rolled back");
     let summary = format!("{reason}; it was not rolled back, because {obstacle}");
     let verdict = before.map(|before| Verdict { outcome: Outcome::Worse, summary, until_ms: None, ..before });
     record_verdict(controller, row, verdict.as_ref());

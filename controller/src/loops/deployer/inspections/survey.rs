@@ -6,7 +6,9 @@ use api::cell::LINKS;
 use api::router::OUTCOMES;
 use controller_core::verdict::{RouterCounts, Rules, names_database};
 use rpc::Client;
+use stdx::IntoTree as _;
 use types::app::Deployment;
+use types::datastore::Report;
 use types::outcomes::ReleaseCounts;
 use types::{ApiError, AppId, AppName, DeploymentId, ReleaseId};
 
@@ -44,7 +46,8 @@ pub(super) fn take(controller: &Controller, wanted: &[(Deployment, bool)]) -> Su
     let releases = wanted
         .iter()
         .flat_map(|(record, _)| record.old_release.iter().chain([&record.new_release]).chain(baseline(record)));
-    let answers = counts(controller, &releases.cloned().collect());
+    // A release can be the new one of a watch and the old one of a deployment. A router would count it twice.
+    let answers = counts(controller, &Vec::from_iter(releases.cloned().into_set()));
     let mut survey = BTreeMap::new();
     for (record, needs_settings) in wanted {
         let mut routers = BTreeMap::new();
@@ -96,13 +99,18 @@ fn links(controller: &Controller, app: &AppId) -> Result<Vec<Link>, ApiError> {
             Some(view) => Link::Datastore {
                 app,
                 generation: view.state.as_ref().map_or(0, |state| state.generation),
-                is_serving: view.serving().is_some_and(|primary| !primary.report.full),
+                is_serving: view.serving().is_some_and(|primary| is_usable(&primary.report)),
                 name: view.wanted.name,
             },
             None => Link::App(app),
         });
     }
     Ok(links)
+}
+
+/// A long lock stops any release. It has a condition of its own.
+fn is_usable(primary: &Report) -> bool {
+    !primary.full && primary.findings.activity.as_ref().is_none_or(|activity| activity.blocker.is_none())
 }
 
 fn settings(controller: &Controller, record: &Deployment) -> Result<Settings, ApiError> {
