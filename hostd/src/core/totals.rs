@@ -113,7 +113,8 @@ impl Totals {
             host.count(&tally);
             used.entry(Series::App(app.clone())).or_default().count(&tally);
             let abandoned = tally.statuses.get(&499).copied().unwrap_or(0);
-            let traffic = AppTraffic { app, requests: tally.requests(), errors: metrics::errors(&tally), abandoned };
+            let errors = metrics::errors(&tally).saturating_sub(tally.maintenance);
+            let traffic = AppTraffic { app, requests: tally.requests(), errors, abandoned };
             self.recent.push_back((now, traffic));
         }
         used.insert(Series::Host, host);

@@ -54,7 +54,7 @@ pub struct AppTraffic {
     pub app: AppId,
     /// Completed requests.
     pub requests: u64,
-    /// Responses with a 5xx status.
+    /// Responses with a 5xx status, apart from those of maintenance mode.
     pub errors: u64,
     /// Requests whose client left before the response.
     #[serde(default)]

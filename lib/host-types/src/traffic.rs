@@ -34,6 +34,8 @@ pub struct Tally {
     pub bytes_in: u64,
     /// Body bytes sent to clients.
     pub bytes_out: u64,
+    /// The responses with status 503 that the router gave because of maintenance mode.
+    pub maintenance: u64,
 }
 
 impl Tally {
@@ -68,6 +70,7 @@ impl Tally {
             (&mut self.total_us, other.total_us),
             (&mut self.bytes_in, other.bytes_in),
             (&mut self.bytes_out, other.bytes_out),
+            (&mut self.maintenance, other.maintenance),
         ];
         self.durations.iter_mut().zip(other.durations).chain(sums).for_each(apply);
         self.bucket_totals_us.iter_mut().zip(other.bucket_totals_us).for_each(apply);

@@ -81,6 +81,10 @@ fn records_hold_the_use_since_the_previous_reading() {
     assert_eq!(totals.recent(at(69)), [AppTraffic { app: blog(), requests: 8, errors: 2, abandoned: 0 }]);
     assert_eq!(totals.recent(at(70)), [AppTraffic { app: blog(), requests: 1, errors: 0, abandoned: 0 }]);
     assert_eq!(totals.recent(at(80)), []);
+    let mut in_maintenance = router(2_000, 6, 9);
+    in_maintenance.routes.values_mut().for_each(|(_, tally)| tally.maintenance = 6);
+    totals.add(at(90), Reading { routers: vec![in_maintenance], ..Reading::default() });
+    assert_eq!(totals.recent(at(90)), [AppTraffic { app: blog(), requests: 7, errors: 1, abandoned: 0 }]);
 }
 
 #[test]

@@ -108,6 +108,7 @@ impl Record {
     pub fn count(&self, tally: &mut Tally) {
         let stays_open = self.status == 101 || self.is_event_stream;
         tally.count(self.status, (!stays_open).then_some(self.service), (self.bytes_in, self.bytes_out));
+        tally.maintenance += u64::from(self.code == Some("maintenance"));
     }
 
     /// A 500 is a fault of the app's code, which no other backend would mend.
