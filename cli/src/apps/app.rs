@@ -287,9 +287,16 @@ pub(crate) fn show(context: &Context) -> Result<()> {
     if let Some(verdict) = crate::releases::verdict::of_app(&deployments) {
         term::out(&format!("Verdict  {verdict}"));
     }
-    let up = jobs.iter().filter(|job| job.state == "up").count();
+    let is_own = |job: &&endpoints::Job| {
+        let declares = |release: &types::app::Release| release.processes.contains_key(&job.process_type);
+        job.process_type.as_str() != "release" && release.as_ref().is_none_or(declares)
+    };
+    let own = Vec::from_iter(jobs.iter().filter(is_own));
     if !jobs.is_empty() || types::compose::home_of(&app).is_none() {
-        term::out(&format!("Jobs     {up} up of {}", jobs.len()));
+        let up = own.iter().filter(|job| job.state == "up").count();
+        let others = jobs.len() - own.len();
+        let others = if others > 0 { format!(", and {others} one-off") } else { String::new() };
+        term::out(&format!("Jobs     {up} up of {}{others}", own.len()));
     }
     if let Some(kept) = kept {
         term::out(&format!("Keeps    {}", crate::releases::history::numbers(&kept)));
