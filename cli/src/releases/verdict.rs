@@ -160,7 +160,7 @@ pub(crate) fn wait_for(context: &Context, controller: &Client, mut all: Vec<(App
     } else {
         for (name, deployment) in all.iter().filter(|(_, one)| failure(one).is_none()) {
             let unwatched = match deployment.rollout.watch_s {
-                Some(0) => "not judged: its watch is off",
+                Some(0) => "not judged: this deployment had no watch",
                 _ => "not judged: only a release that replaces an older, running one is watched",
             };
             let version = deployment.progress.verdict.as_ref().map(|verdict| format!(" v{}", verdict.version));
@@ -182,7 +182,6 @@ fn failure(deployment: &Deployment) -> Option<ApiError> {
         return Some(if advice.is_empty() { error } else { error.hint(advice.join("\n")) });
     }
     let verdict = deployment.progress.verdict.as_ref().filter(|verdict| verdict.outcome == Outcome::Worse)?;
-    let text =
-        format!("v{} still runs, and does worse than the release before it: {}", verdict.version, verdict.summary);
+    let text = format!("v{} still runs, and does worse than earlier: {}", verdict.version, verdict.summary);
     Some(Fault::ReleaseWorse.error(text))
 }

@@ -50,6 +50,9 @@ const SUSPECT_SHARE: f64 = 0.1;
 /// The time before an outage was noticed, and after its end, whose requests do not count.
 const OUTAGE_MARGIN: Duration = Duration::from_secs(30);
 
+/// The failures during a lock that raise an alert.
+const LOCK_FAILURES_MIN: u64 = 10;
+
 /// The age that requests need for an alert, since an outage may yet be noticed.
 const ALERT_AGE: Duration = Duration::from_secs(15);
 
@@ -108,6 +111,8 @@ pub struct Sample {
     pub jobs: Vec<ServingJob>,
     /// A database or a linked app that is unavailable or has just failed over.
     pub outage: Option<String>,
+    /// A database in which a lock has blocked a statement for long. The release itself may hold it.
+    pub locked: Option<String>,
 }
 
 /// The result of the comparison so far.
@@ -145,6 +150,8 @@ impl Interval {
 pub struct Rules {
     /// Whether the user has accepted worse answers. Only jobs that stop answering then break the release.
     pub accepts_worse: bool,
+    /// Whether the app has a database whose outages are observed. Its short locks and slow statements are not.
+    pub has_database: bool,
     /// Whether the app has a database whose outages are not observed.
     pub has_outside_database: bool,
     /// Whether the release has a command, which may change the schema under the old release.
@@ -186,6 +193,8 @@ pub struct Evaluator {
     earlier_until: Option<Instant>,
     /// The latest outage, and the time at which it was last seen.
     outage: Option<(String, Instant)>,
+    /// The requests that have failed since a lock that counts as an outage was noticed, until that outage is over.
+    failed_in_lock: u64,
     /// Whether the release has served requests well, and whether it has not done so since an outage after that. Its connections may not
     /// have survived.
     has_worked: bool,
@@ -214,7 +223,15 @@ impl Evaluator {
     pub fn observe(&mut self, now: Instant, sample: Sample) -> Vec<JobId> {
         let duration = self.sampled_at.replace(now).map_or(Duration::ZERO, |before| now.since(before));
         let interval = Interval { duration, counts: self.take_counts(sample.routers) };
-        if let Some(name) = sample.outage {
+        // A release that has failed ever since its first request is the likeliest holder of a lock.
+        let is_blameless = self.has_worked || self.outage.is_some() || self.intervals_lack_requests();
+        let locked = sample.locked.filter(|_| is_blameless && sample.outage.is_none());
+        if locked.is_some() {
+            self.failed_in_lock += interval.counts.new.total(|path| path.failed.count());
+        } else if sample.outage.is_some() {
+            self.failed_in_lock = 0;
+        }
+        if let Some(name) = sample.outage.or(locked) {
             self.intervals.retain(|(end, _)| now.since(*end) > OUTAGE_MARGIN);
             self.outage = Some((name, now));
             self.awaits_recovery = self.has_worked;
@@ -223,6 +240,7 @@ impl Evaluator {
             self.silences = Silences::default();
             return Vec::new();
         }
+        self.failed_in_lock = 0;
         // An app whose requests have always timed out now and then is busy, not frozen.
         let old = &self.total.old;
         let is_often_late = old.total(|path| path.timeouts) * 20 > old.total(PathCounts::requests);
@@ -245,6 +263,11 @@ impl Evaluator {
             self.awaits_recovery = !(is_after_outage && self.works(&latest[0]));
         }
         probes
+    }
+
+    fn intervals_lack_requests(&self) -> bool {
+        self.earlier.counts.new.paths.is_empty()
+            && self.intervals.iter().all(|(_, one)| one.counts.new.paths.is_empty())
     }
 
     fn works(&self, interval: &Interval) -> bool {
@@ -377,7 +400,9 @@ impl Evaluator {
             }
             let lasts = periods.iter().all(|period| comparison.of(&period.counts, scope).share() >= share * 2.0 / 3.0);
             let evidence = comparison.of(&sum.counts, scope);
-            if lasts && evidence.shows(share) && comparison.of(latest, scope).misses > 0 {
+            // Jobs that have worked, and still answer, may be waiting for their database.
+            let may_wait = self.has_worked && self.rules.has_database && evidence.is_mostly_timeouts();
+            if lasts && !may_wait && evidence.shows(share) && comparison.of(latest, scope).misses > 0 {
                 return Some(evidence.within(sum.duration));
             }
         }
@@ -409,6 +434,12 @@ impl Evaluator {
     }
 
     fn lesser(&self, now: Instant) -> Finding {
+        if let Some((name, _)) = self.outage.as_ref().filter(|_| self.failed_in_lock >= LOCK_FAILURES_MIN) {
+            let failed = self.failed_in_lock;
+            return Finding::Worse(format!(
+                "{failed} requests failed during a lock in {name}, which it may hold itself"
+            ));
+        }
         let all = self.sum(now, Duration::ZERO);
         let shares = if self.rules.accepts_worse { &CLEAR_SHARES[..1] } else { &CLEAR_SHARES };
         let comparison = self.comparison(Clients::Any);
@@ -439,7 +470,7 @@ impl Evaluator {
             let text = format!("{failed} of {requests} requests failed, with no sign that the release is the cause");
             return Finding::Unclear(text);
         }
-        if let Some(text) = comparison.denials(&all.counts.new)
+        if let Some(text) = comparison.diversions(&all.counts.new)
             && !self.rules.accepts_worse
         {
             return Finding::Unclear(text);
@@ -448,7 +479,7 @@ impl Evaluator {
             return Finding::Good(format!("{failed} of {requests} requests failed"));
         }
         Finding::NotJudged(match &self.outage {
-            Some((name, _)) => format!("{name} was unavailable meanwhile"),
+            Some((name, _)) => format!("{name} was unavailable or locked meanwhile"),
             None if self.routers.is_empty() => "no router has reported its requests".into(),
             None if requests == 0 => "it has had no requests".into(),
             None => format!("it has served {served} of {requests} requests, which are too few to compare"),

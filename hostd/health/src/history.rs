@@ -158,7 +158,7 @@ fn deployment(row: Row<Deployment>, changed_ms: Option<u64>) -> Option<(AppId, L
         }),
         worse: match &progress.verdict {
             Some(verdict) if verdict.outcome == Outcome::Worse => Some(format!(
-                "v{} does worse than the release before it: {}",
+                "v{} does worse than earlier: {}",
                 verdict.version,
                 os::text::printable(&verdict.summary, 500)
             )),

@@ -63,6 +63,8 @@ pub struct PathCounts {
     pub served: u64,
     /// Those of `served` that got 401 or 403.
     pub denied: u64,
+    /// Those of `served` that got a redirect.
+    pub redirected: u64,
     /// Requests that got 400, 404, 405 or 410.
     pub rejected: Misses,
     /// Requests that got a server error, or no response in time.
@@ -87,6 +89,7 @@ impl PathCounts {
     fn add(&mut self, other: &PathCounts) {
         self.served += other.served;
         self.denied += other.denied;
+        self.redirected += other.redirected;
         self.failed_last += other.failed_last;
         self.rejected.add(&other.rejected);
         self.failed.add(&other.failed);
@@ -99,6 +102,7 @@ impl PathCounts {
         PathCounts {
             served: self.served.saturating_sub(earlier.served),
             denied: self.denied.saturating_sub(earlier.denied),
+            redirected: self.redirected.saturating_sub(earlier.redirected),
             failed_last: 0,
             rejected: self.rejected.since(&earlier.rejected),
             failed: self.failed.since(&earlier.failed),

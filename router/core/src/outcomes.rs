@@ -49,6 +49,7 @@ const LATEST_MAX: u64 = u8::BITS as u64;
 enum Outcome {
     Served,
     Denied,
+    Redirected,
     Rejected,
     Failed,
     TimedOut,
@@ -75,6 +76,7 @@ impl Outcome {
             (500.., _) => Some(Outcome::Failed),
             (400 | 404 | 405 | 410, _) => Some(Outcome::Rejected),
             (401 | 403, _) => Some(Outcome::Denied),
+            (301..=303 | 307 | 308, _) => Some(Outcome::Redirected),
             _ => Some(Outcome::Served),
         }
     }
@@ -97,13 +99,14 @@ impl Path {
         let counts = &mut self.counts;
         let is_late = matches!(outcome, Outcome::TimedOut | Outcome::ServedLate);
         match outcome {
-            Outcome::Served | Outcome::Denied => counts.served += 1,
+            Outcome::Served | Outcome::Denied | Outcome::Redirected => counts.served += 1,
             Outcome::Rejected => *counts.rejected.by_client.entry(client_group(client)).or_default() += 1,
             Outcome::Failed | Outcome::TimedOut | Outcome::ServedLate => {
                 *counts.failed.by_client.entry(client_group(client)).or_default() += 1
             }
         }
         counts.denied += u64::from(outcome == Outcome::Denied);
+        counts.redirected += u64::from(outcome == Outcome::Redirected);
         counts.timeouts += u64::from(is_late);
         counts.served_late += u64::from(outcome == Outcome::ServedLate);
         counts.latest = (counts.latest + 1).min(LATEST_MAX);

@@ -160,7 +160,7 @@ fn cluster_restart_does_not_keep_a_broken_release() {
 
     let again = app.slipway_here(&["rollback", "v2", "--accept-worse"]);
     assert!(again.code == 0 && again.stderr.contains("warning: the verdict on v2 was rolled back"), "{again}");
-    assert!(app.slipway_here(&["deployments", "show", "--wait"]).ok().contains("its watch is off"));
+    assert!(app.slipway_here(&["deployments", "show", "--wait"]).ok().contains("had no watch"));
 }
 
 #[test]

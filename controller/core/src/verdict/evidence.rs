@@ -161,6 +161,10 @@ impl Evidence {
         Evidence { period: Some(period), ..self }
     }
 
+    pub(super) fn is_mostly_timeouts(&self) -> bool {
+        self.timeouts * 2 > self.misses
+    }
+
     /// Whether one client has more than two thirds of the misses.
     fn is_mostly_one_client(&self) -> bool {
         let clients = self.clients();
@@ -283,7 +287,7 @@ impl Comparison<'_> {
             let clients = evidence.clients();
             evidence.discounted = clients.first().unwrap_or(&0.0) - clients.get(1).unwrap_or(&0.0);
             // The others wait behind that client's requests.
-            if evidence.timeouts * 2 > evidence.misses && evidence.is_mostly_one_client() {
+            if evidence.is_mostly_timeouts() && evidence.is_mostly_one_client() {
                 evidence.discounted = clients.iter().sum();
             }
         }

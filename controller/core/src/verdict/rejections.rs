@@ -1,4 +1,4 @@
-//! Finds the client errors that roll nothing back, but keep a release from being called good.
+//! Finds the client errors and redirects that roll nothing back, but keep a release from being called good.
 
 use alloc::format;
 use alloc::string::String;
@@ -8,7 +8,7 @@ use types::outcomes::{OTHER_PATHS, PathCounts, ReleaseCounts};
 
 use super::evidence::{Comparison, ratio, real};
 
-/// The requests of a path, and their rise as a share of it, from which 401 and 403 are reported.
+/// The requests of a path, and their rise as a share of it, from which 401, 403 and redirects are reported.
 const DENIALS_MIN: f64 = 10.0;
 const DENIED_SHARE_MIN: f64 = 0.2;
 
@@ -17,27 +17,32 @@ const MISSING_REQUESTS_MIN: u64 = 20;
 const MISSING_CLIENTS_MIN: usize = 3;
 
 impl Comparison<'_> {
-    /// The path whose requests have become denied most often, in words.
-    pub(super) fn denials(&self, new: &ReleaseCounts) -> Option<String> {
-        let usual_share = ratio(self.total.old.total(|path| path.denied), self.total.old.total(|path| path.served));
+    /// The path whose requests have become denied or redirected most often, in words. Both happen when no login holds.
+    pub(super) fn diversions(&self, new: &ReleaseCounts) -> Option<String> {
+        self.rise(new, |path| path.denied, "401 or 403")
+            .or_else(|| self.rise(new, |path| path.redirected, "a redirect"))
+    }
+
+    fn rise(&self, new: &ReleaseCounts, count: fn(&PathCounts) -> u64, answer: &str) -> Option<String> {
+        let usual_share = ratio(self.total.old.total(count), self.total.old.total(|path| path.served));
         let mut found = Vec::new();
         for (name, path) in &new.paths {
             // A scanner is denied paths that nobody else asks for.
             let before = match self.total.old.paths.get(name).filter(|old| old.served > 0) {
-                Some(old) => ratio(old.denied, old.served),
+                Some(old) => ratio(count(old), old.served),
                 None if path.served * 5 >= new.total(|path| path.served) => usual_share,
                 None => continue,
             };
-            let excess = real(path.denied) - real(path.served) * before;
+            let excess = real(count(path)) - real(path.served) * before;
             if excess >= DENIALS_MIN && excess >= real(path.served) * DENIED_SHARE_MIN {
                 found.push((name, path, before));
             }
         }
-        let (name, path, before) = found.iter().max_by_key(|(_, path, _)| path.denied)?;
+        let (name, path, before) = found.iter().max_by_key(|(_, path, _)| count(path))?;
         let others = if found.len() > 1 { ", and so on other paths" } else { "" };
         Some(format!(
-            "{} of {} requests to {name} got 401 or 403, against {:.0} % before{others}",
-            path.denied,
+            "{} of {} requests to {name} got {answer}, against {:.0} % before{others}",
+            count(path),
             path.served,
             before * 100.0
         ))

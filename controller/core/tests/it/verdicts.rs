@@ -19,6 +19,7 @@ const SCANNER: u8 = 21;
 enum Reply {
     Page,
     Denied,
+    Redirect,
     Missing,
     Error,
     Hang,
@@ -79,11 +80,12 @@ struct Router {
 fn count(counts: &mut ReleaseCounts, path: &str, client: u8, reply: Reply) {
     let path: &mut PathCounts = counts.paths.entry(path.to_owned()).or_default();
     match reply {
-        Reply::Page | Reply::Denied => path.served += 1,
+        Reply::Page | Reply::Denied | Reply::Redirect => path.served += 1,
         Reply::Missing => *path.rejected.by_client.entry(client).or_default() += 1,
         Reply::Error | Reply::Hang | Reply::Late => *path.failed.by_client.entry(client).or_default() += 1,
     }
     path.denied += u64::from(reply == Reply::Denied);
+    path.redirected += u64::from(reply == Reply::Redirect);
     path.timeouts += u64::from(matches!(reply, Reply::Hang | Reply::Late));
     path.served_late += u64::from(reply == Reply::Late);
 }
@@ -173,6 +175,7 @@ impl Scenario {
                 let is_noticed =
                     self.outage.is_some_and(|(start, end, _)| (start + 10..end.max(start + 22) - 10).contains(&second));
                 let sample = Sample {
+                    locked: None,
                     routers: routers.iter().enumerate().map(|(at, one)| (at.to_string(), one.counts.clone())).collect(),
                     jobs: vec![ServingJob { id: job(), process_type: "web".parse().unwrap(), is_healthy: true }],
                     outage: (is_noticed && !self.rules.has_outside_database).then(|| "db".to_owned()),
@@ -495,6 +498,14 @@ fn waits_and_client_errors_count_by_what_the_path_did_before() {
             1,
             r#"Unclear("59 of 59 requests to /other got 401"#,
         ),
+        (
+            "no login holds",
+            Some(served(50)),
+            Reply::Redirect,
+            1,
+            r#"Unclear("59 of 59 requests to /other got a redirect"#,
+        ),
+        ("it has always redirected", Some(PathCounts { redirected: 50, ..served(50) }), Reply::Redirect, 1, "Good"),
         ("a new stylesheet is missing", None, Reply::Missing, 4, "Worse"),
         ("the old release lacked it during the switch", Some(switching), Reply::Missing, 4, "Worse"),
         ("an icon has always been missing", Some(lacking), Reply::Missing, 4, "Good"),
@@ -551,4 +562,50 @@ fn visitors_who_wait_behind_one_clients_flood_roll_nothing_back() {
         |traffic: &[_]| findings(Rules::default(), &old, &[traffic, &[("/", Reply::Hang, 4)]].concat()).remove(59);
     assert!(matches!(last(&flood), Finding::Worse(text) if text.contains("most from one client")));
     assert!(matches!(last(&[]), Finding::Broken(text, _) if text.starts_with("in 3")));
+}
+
+/// The findings of three minutes with eight requests a second. `at` gives their reply, and whether a lock is reported.
+fn findings_over_time(rules: Rules, at: impl Fn(u64, &mut RouterCounts) -> (Reply, bool)) -> Vec<Finding> {
+    let mut counts = RouterCounts::default();
+    counts.old.paths.extend([("/".to_owned(), served(500)), ("/add".to_owned(), served(20))]);
+    let mut evaluator = Evaluator::new(rules);
+    let step = |second| {
+        let now = Instant::START.after(Duration::from_secs(second));
+        let (reply, is_locked) = at(second, &mut counts);
+        let locked = is_locked.then(|| "its database".to_owned());
+        evaluator
+            .observe(now, Sample { routers: [(String::new(), counts.clone())].into(), locked, ..Sample::default() });
+        (0..8).for_each(|client| count(&mut counts.new, "/", client % 4, reply));
+        evaluator.finding(now, Stage::Live)
+    };
+    (0..180).map(step).collect()
+}
+
+#[test]
+fn waits_for_a_database_roll_back_only_a_release_that_has_never_worked() {
+    let rules = Rules { has_database: true, ..Rules::default() };
+    for (name, hangs, lock, is_broken, last) in [
+        ("it locks its database at once", 0..180, 22..180, true, "Broken"),
+        ("the lock is older than the release", 0..60, 0..60, false, "Good"),
+        ("a lock begins later, and stays", 20..180, 42..180, false, r#"Worse("1104 requests failed during a lock"#),
+        ("a lock begins later, and ends", 20..80, 42..80, false, "Good"),
+        ("statements become slow", 20..180, 0..0, false, "Worse"),
+    ] {
+        let reply = |second| if hangs.contains(&second) { Reply::Hang } else { Reply::Page };
+        let all = findings_over_time(rules, |second, _| (reply(second), lock.contains(&second)));
+        assert_eq!(all.iter().any(|finding| matches!(finding, Finding::Broken(..))), is_broken, "{name}: {all:?}");
+        assert!(format!("{:?}", all[179]).starts_with(last), "{name}: {:?}", all[179]);
+    }
+}
+
+#[test]
+fn first_error_of_a_flawless_release_after_a_migration_prevents_a_rollback_to_it() {
+    let all = findings_over_time(Rules { migrates: true, ..Rules::default() }, |second, counts| {
+        if second == 1 {
+            count(&mut counts.old, "/add", 0, Reply::Error);
+            counts.old.paths.get_mut("/add").unwrap().failed_last = 1;
+        }
+        (Reply::Error, false)
+    });
+    assert!(matches!(&all[59], Finding::Worse(text) if text.contains("previous release failed on /add")), "{all:?}");
 }

@@ -163,7 +163,11 @@ impl Inspections {
                 evaluator.accept_worse();
             }
             let jobs = mirror.serving_jobs(record);
-            for job in evaluator.observe(now, Sample { routers: found.routers, jobs, outage }) {
+            let locked = found.links.iter().find_map(|link| match link {
+                Link::Datastore { name, is_locked: true, .. } => Some(format!("its database {name}")),
+                _ => None,
+            });
+            for job in evaluator.observe(now, Sample { routers: found.routers, jobs, outage, locked }) {
                 if probe(controller, Arc::clone(&self.reporter), &id, &job).is_err() {
                     evaluator.probed(&job, None);
                 }
@@ -185,7 +189,7 @@ impl Inspection {
         let mut outage = None;
         for link in links {
             match link {
-                Link::Datastore { app, name, generation, is_serving } => {
+                Link::Datastore { app, name, generation, is_serving, .. } => {
                     let before = self.generations.insert(app.clone(), *generation);
                     let has_changed = before.is_some_and(|before| before != *generation);
                     if has_changed || !is_serving || mirror.has_paused_job(app) {

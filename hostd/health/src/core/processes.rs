@@ -258,7 +258,9 @@ fn of_deployment(objects: &Objects, id: &AppId, deployment: &LastDeployment, now
             }
             let next = match deployment.has_rollback_warning {
                 true => "lists it; fix the cause and deploy again",
-                false => "lists it; `slipway rollback` deploys the previous release",
+                false => {
+                    "lists it; `slipway releases` shows the last good release, and `slipway rollback RELEASE` deploys it"
+                }
             };
             (Fault::ReleaseWorse, format!("{app}: {evidence}"), next)
         }

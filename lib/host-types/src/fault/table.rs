@@ -661,7 +661,7 @@ faults! {
         ReleaseWorse = "release_worse", DeployFailed,
             "The routers have counted more errors, timeouts or missing pages on paths that the previous release served. A canary is then withdrawn, and overwhelming evidence rolls a release back. Lesser evidence raises this condition.",
             ["`slipway deployments show` names the paths, and `slipway log` has the app's output",
-             "`slipway rollback` deploys the previous release; `--accept-worse` deploys a release that is worse on purpose"];
+             "`slipway releases` shows the last good release, and `slipway rollback RELEASE` deploys it; `--accept-worse` deploys a release that is worse on purpose"];
         /// A new release crashed repeatedly or failed its requests, and was rolled back.
         ReleaseRolledBack = "release_rolled_back", DeployFailed,
             "For some minutes after a deployment, the previous release is deployed again if the jobs of the new one keep crashing, stop answering, or fail many requests.",

@@ -56,6 +56,8 @@ fn only_the_apps_own_faults_are_failures() {
     };
     for (name, record, outcome) in [
         ("a login", answered("/", 401), Some(Outcome::Denied)),
+        ("a redirect", answered("/", 302), Some(Outcome::Redirected)),
+        ("a cached page", answered("/", 304), Some(Outcome::Served)),
         ("a missing page", answered("/", 404), Some(Outcome::Rejected)),
         ("an error", answered("/", 503), Some(Outcome::Failed)),
         ("a long download", Record { service: seconds(99), ..answered("/", 200) }, Some(Outcome::Served)),

@@ -29,7 +29,7 @@ pub(super) struct Found {
 
 /// An app that a release's jobs may connect to.
 pub(super) enum Link {
-    Datastore { app: AppId, name: AppName, generation: u64, is_serving: bool },
+    Datastore { app: AppId, name: AppName, generation: u64, is_serving: bool, is_locked: bool },
     App(AppId),
 }
 
@@ -99,7 +99,8 @@ fn links(controller: &Controller, app: &AppId) -> Result<Vec<Link>, ApiError> {
             Some(view) => Link::Datastore {
                 app,
                 generation: view.state.as_ref().map_or(0, |state| state.generation),
-                is_serving: view.serving().is_some_and(|primary| is_usable(&primary.report)),
+                is_serving: view.serving().is_some_and(|primary| !primary.report.full),
+                is_locked: view.serving().is_some_and(|primary| is_locked(&primary.report)),
                 name: view.wanted.name,
             },
             None => Link::App(app),
@@ -108,9 +109,8 @@ fn links(controller: &Controller, app: &AppId) -> Result<Vec<Link>, ApiError> {
     Ok(links)
 }
 
-/// A long lock stops any release. It has a condition of its own.
-fn is_usable(primary: &Report) -> bool {
-    !primary.full && primary.findings.activity.as_ref().is_none_or(|activity| activity.blocker.is_none())
+fn is_locked(primary: &Report) -> bool {
+    primary.findings.activity.as_ref().is_some_and(|activity| activity.blocker.is_some())
 }
 
 fn settings(controller: &Controller, record: &Deployment) -> Result<Settings, ApiError> {
@@ -129,6 +129,7 @@ fn settings(controller: &Controller, record: &Deployment) -> Result<Settings, Ap
     Ok(Settings {
         rules: Rules {
             accepts_worse: record.rollout.accept_worse,
+            has_database: !managed.is_empty(),
             has_outside_database,
             migrates: release.processes.keys().any(|kind| kind.as_str() == COMMAND_TYPE),
             has_run_before: record.progress.command.is_none(),
