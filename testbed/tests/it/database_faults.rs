@@ -86,13 +86,14 @@ impl Shop {
     /// Wait for the condition of a fault that has just been planted, and return the command in its next step.
     fn named(&self, code: Fault, severity: &str, evidence: &str) -> String {
         let planted = os::clock::now();
-        let condition = testkit::wait_until(code.as_str(), PATIENCE, || {
-            self.condition(code).filter(|condition| condition["severity"] == severity)
+        let condition = testkit::wait_until(&format!("{code} with {evidence:?}"), PATIENCE, || {
+            // MariaDB rounds a wait up and an idle time down, so a holder may count as idle one sample later.
+            let is_complete = |condition: &Value| condition["evidence"].as_str().unwrap().contains(evidence);
+            self.condition(code).filter(|condition| condition["severity"] == severity && is_complete(condition))
         });
         let seconds = os::clock::now().since(planted).as_secs();
         let next = condition["next"].as_str().unwrap();
         testbed::say(&format!("{code} was named after {seconds} s: {}; next: {next}", condition["evidence"]));
-        has(condition["evidence"].as_str().unwrap(), evidence);
         assert!(!condition.to_string().contains(SECRET), "{condition}");
         has(&self.shell("slipway info --app shop").ok(), next);
         next.split('`').nth(1).unwrap().to_owned()
