@@ -86,7 +86,8 @@ fn shared_app_keeps_its_builder_until_a_setting_changes_it() {
     assert_has(app.push(), true, &["Dockerfile is not used", "slipway env set SLIPWAY_BUILDER=dockerfile"]);
     for (builder, expected) in [("dockerfile", "image"), ("buildpacks", "buildpack")] {
         let _ = cluster.slipway(&["--app", "kept", "env", "set", &format!("SLIPWAY_BUILDER={builder}")]).ok();
-        let _ = cluster.slipway(&["--app", "kept", "rebuild"]).ok();
+        // The buildpack makes a static site of what was a server.
+        let _ = cluster.slipway(&["--app", "kept", "rebuild", "--accept-worse"]).ok();
         assert_eq!(page(&cluster, "kept"), expected);
     }
 }
