@@ -14,6 +14,7 @@ pub(crate) mod process;
 pub mod ps;
 pub mod run;
 pub(crate) mod scale;
+mod scheduler;
 pub(crate) mod task;
 pub(crate) mod top;
 pub(crate) mod why;

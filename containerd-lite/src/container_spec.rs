@@ -336,6 +336,14 @@ fn mounts(spec: &JobSpec, resources: &RunResources) -> Vec<Mount> {
             flags: read_only,
         });
     }
+    if spec.is_scheduler {
+        let source = host_api::paths::placement_dir(&resources.run_dir);
+        mounts.push(Mount {
+            target: host_api::paths::placement_dir(Path::new(host_api::paths::RUN_DIR)),
+            kind: MountKind::Bind { source, ownership: Ownership::Host },
+            flags: read_only,
+        });
+    }
     // Last: a file of the platform is seen even below a volume.
     for (target, source) in &resources.files {
         let flags = if resources.writable_files.contains(source) { harmless } else { read_only };

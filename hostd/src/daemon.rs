@@ -63,13 +63,16 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     policy::follow(config, &network, &store, &shutdown).context("follow the network policy")?;
     // Before the agent, which waits for a quorum.
     let warnings = entry::names::start(config, &store, &shutdown).context("start the name server")?;
-    // Before the agent, which mounts this socket's directory into jobs.
+    // Before the agent, which mounts the directories of these sockets into jobs.
     let member_api = pg_appliance::member_api::serve(
         MemberApiHost(config.clone(), store.clone()),
         config.run_dir.clone(),
         &store,
         &shutdown,
     )?;
+    let data_dir = config.data_dir.clone();
+    let claim_of = Box::new(move |pid| containerd_lite::Peer::claim(&data_dir, pid));
+    let placement = scheduler::custom::serve(claim_of, &config.run_dir, &store, &shutdown)?;
     let agent = match Agent::start(agent_options(config, version, &network, &store, &shutdown)?) {
         Err(AgentError::Enter { source, .. }) if source.is_removed() || removal::check(config).is_err() => {
             // Jobs may have outlived the last daemon, and no agent will adopt them.
@@ -126,7 +129,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     shutdown.wait();
     systemd.stopping();
     log::info!("host stopping");
-    [listening, discovering, member_api, upgrading].into_iter().chain(ring).for_each(Listening::finish);
+    [listening, discovering, member_api, placement, upgrading].into_iter().chain(ring).for_each(Listening::finish);
     crate::restart::before_exit(config);
     metrics.finish();
     drop(agent);

@@ -191,6 +191,7 @@ pub fn remove(config: &Config) -> Result<()> {
     remove_tree(&paths::services_dir(run))?;
     remove_tree(&paths::hosts_dir(run))?;
     remove_tree(&paths::member_api_dir(run))?;
+    remove_tree(&paths::placement_dir(run))?;
     remove_tree(&paths::volume_leases_dir(run))?;
     // A directory with other files stays.
     let _ = fs::remove_dir(run);

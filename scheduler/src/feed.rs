@@ -57,6 +57,10 @@ fn written(record: &Record) -> Result<Option<Change>, StoreError> {
         Change::Ended(Box::new(record))
     } else if let Some(trouble) = row(&cell::TROUBLE, record)? {
         Change::Trouble(Box::new(trouble))
+    } else if let Some(assignment) = row(&cell::ASSIGNMENTS, record)? {
+        Change::Assignment(Box::new(assignment))
+    } else if let Some(choice) = row(&cell::CHOICES, record)? {
+        Change::Choice { revision, choice: Box::new(choice) }
     } else if let Some(home) = row(&cell::VOLUMES, record)? {
         let Some(volume) = parts.first().and_then(|text| text.parse().ok()) else { return Ok(None) };
         Change::Volume { volume, revision, home }
@@ -113,6 +117,10 @@ pub(crate) fn deleted(key: &str) -> Option<Change> {
         Change::EndedGone { app: parts.first()?.parse().ok()?, job: job()? }
     } else if of(cell::TROUBLE.prefix()) {
         Change::TroubleGone { app: parts.first()?.parse().ok()?, release: parts.last()?.parse().ok()? }
+    } else if of(cell::ASSIGNMENTS.prefix()) {
+        Change::AssignmentGone { app: parts.first()?.parse().ok()?, process_type: parts.last()?.parse().ok()? }
+    } else if of(cell::CHOICES.prefix()) {
+        Change::ChoiceGone { app: parts.first()?.parse().ok()?, process_type: parts.last()?.parse().ok()? }
     } else if of(cell::VOLUMES.prefix()) {
         Change::VolumeGone(parts.first()?.parse().ok()?)
     } else {

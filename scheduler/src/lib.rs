@@ -1,7 +1,8 @@
 //! The scheduler role: watches the cell, lets `scheduler_core` plan, and commits the plans.
 //!
 //! It uses neither the host API nor the controller, and reads and writes only the cell state in the store. Entry
-//! points: [`run`] (the role) and [`place`] (the same commit for bootstrap, which has already chosen a host).
+//! points: [`run`] (the role), [`place`] (the same commit for bootstrap, which has already chosen a host) and [`custom::serve`]
+//! (the daemon's socket for apps that schedule services).
 //!
 //! ```text
 //! watch cell/ --> View --plan--> Execution --transactions--> store
@@ -22,6 +23,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+pub mod custom;
 mod feed;
 mod framework;
 mod leader;

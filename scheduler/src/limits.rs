@@ -22,3 +22,12 @@ pub(crate) const COMMIT_ITEMS_MAX: usize = 50;
 
 /// Time for which a scheduler on an unfit host leaves the leadership to others. After it, no other scheduler seems to run.
 pub(crate) const YIELD: Duration = Duration::from_secs(10);
+
+/// The longest wait for a change in a custom scheduler's request for the state. It is below the usual timeouts of HTTP clients.
+pub(crate) const STATE_WAIT: Duration = Duration::from_secs(20);
+
+/// The pause between two looks at the state during that wait, so that a busy cell does not keep the daemon busy.
+pub(crate) const STATE_PACE: Duration = Duration::from_millis(20);
+
+/// The longest wait for the answer to a choice. It covers the election of another built-in scheduler.
+pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(10);

@@ -268,6 +268,7 @@ impl std::fmt::Debug for Brief<'_> {
             Action::Advance { progress, taken, begun, .. } => {
                 write!(f, "task {}: {} ended, {} started", progress.task, taken.len(), begun.len())
             }
+            Action::Answer { app, process_type, .. } => write!(f, "answer the choice for {app} {process_type}"),
             Action::Sweep { job, .. } => write!(f, "sweep {job}"),
             Action::Forget { job, .. } => write!(f, "forget {job}"),
             Action::Report(trouble) => write!(f, "report {} {}", trouble.app, trouble.release),

@@ -50,6 +50,9 @@ fn guarded(txn: Txn, guard: &Guard) -> Txn {
         Guard::Progress { app, name, revision } => {
             txn.if_unchanged(&cell::TASK_PROGRESS.key(&[app.as_str(), name.as_str()]), *revision)
         }
+        Guard::Choice { app, process_type, revision } => {
+            txn.if_unchanged(&cell::CHOICES.key(&[app.as_str(), process_type.as_str()]), *revision)
+        }
         Guard::Claim { host, job, revision } => {
             txn.if_unchanged(&cell::CLAIMS.key(&[host.as_str(), job.as_str()]), *revision)
         }
@@ -81,6 +84,9 @@ fn written(txn: Txn, write: &Write) -> Txn {
         Write::EndedGone { app, job } => txn.delete(&cell::ENDED.key(&[app.as_str(), job.as_str()])),
         Write::Trouble(trouble) => {
             cell::TROUBLE.put_in(txn, &[trouble.app.as_str(), trouble.release.as_str()], trouble)
+        }
+        Write::ChoiceGone { app, process_type } => {
+            txn.delete(&cell::CHOICES.key(&[app.as_str(), process_type.as_str()]))
         }
         Write::TroubleGone { app, release } => txn.delete(&cell::TROUBLE.key(&[app.as_str(), release.as_str()])),
     }

@@ -176,6 +176,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway process set web --remove-port 8081", "remove a port"),
     ("slipway process set web --tag ssd=yes", "only on hosts with that tag"),
     ("slipway process set web --priority high", "may evict jobs of lower priority"),
+    ("slipway process set web --scheduler placer", "the app placer chooses the hosts of new jobs"),
+    ("slipway process hand-back --app placer", "the built-in scheduler places all of placer's jobs again"),
     ("slipway project up", "deploy each service of compose.yaml as an app, or apply the differences"),
     ("slipway project up --dry-run", "show the changes without making them"),
     ("slipway project up -f compose.yaml -f prod.yaml -p shop", "merge two files, and name the apps shop-SERVICE"),

@@ -6,6 +6,7 @@ use clap::Args;
 use stdx::IntoTree as _;
 use types::app::{App, Priority};
 use types::rollout::WhenBusy;
+use types::scheduling::BUILT_IN;
 use types::{ApiError, ProcessType};
 
 use crate::releases::deployments::DeployOptions;
@@ -32,7 +33,7 @@ pub(crate) fn place(context: &Context, args: &Placement) -> Result<()> {
     let controller = context.controller()?;
     let app = context.app(&controller)?;
     let Some(kind) = args.kind.as_ref().filter(|_| !args.tags.is_empty() || args.priority.is_some()) else {
-        return list(context, &app, &context.configured(&controller, &app)?, args.kind.as_ref());
+        return list(context, &controller, &app, args.kind.as_ref());
     };
     let mut said = args.tags.clone();
     said.extend(args.priority.map(|priority| format!("priority {priority}")));
@@ -85,29 +86,34 @@ pub(super) fn apply(process: &mut types::app::ProcessSpec, tags: &[(&str, &str)]
     }
 }
 
-pub(super) fn list(
-    context: &Context,
-    app: &App,
-    release: &types::app::Release,
-    only: Option<&ProcessType>,
-) -> Result<()> {
+pub(super) fn list(context: &Context, controller: &rpc::Client, app: &App, only: Option<&ProcessType>) -> Result<()> {
+    let release = &context.configured(controller, app)?;
+    let schedulers = super::scheduler::of_app(controller, app)?;
+    let scheduler = |kind| schedulers.processes.get(kind).map_or(BUILT_IN, types::AppName::as_str);
     let processes = release.processes.iter().filter(|(kind, _)| only.is_none_or(|only| only == *kind));
     if context.format == Format::Json {
         let all: std::collections::BTreeMap<_, _> = processes
             .map(|(kind, process)| {
-                (kind, serde_json::json!({ "tags": app.tags_for(release, kind), "priority": process.priority }))
+                let tags = app.tags_for(release, kind);
+                (kind, serde_json::json!({ "tags": tags, "priority": process.priority, "scheduler": scheduler(kind) }))
             })
             .into_map();
         return term::json(&all);
     }
+    let columns = if schedulers.processes.is_empty() { 3 } else { 4 };
     let rows: Vec<Vec<String>> = processes
         .map(|(kind, process)| {
             let tags: Vec<String> =
                 app.tags_for(release, kind).iter().map(|(name, value)| format!("{name}={value}")).collect();
             let hosts = if tags.is_empty() { "any".to_owned() } else { tags.join(" ") };
-            vec![kind.to_string(), hosts, process.priority.to_string()]
+            let mut row = vec![kind.to_string(), hosts, process.priority.to_string(), scheduler(kind).to_owned()];
+            row.truncate(columns);
+            row
         })
         .collect();
-    term::table(&["TYPE", "HOSTS", "PRIORITY"], &rows);
+    term::table(&["TYPE", "HOSTS", "PRIORITY", "SCHEDULER"][..columns], &rows);
+    if !schedulers.schedules.is_empty() {
+        term::note(&format!("{} is the scheduler of {}", app.name, schedulers.schedules.join(", ")));
+    }
     Ok(())
 }

@@ -12,7 +12,7 @@ use types::process::Overrides;
 use types::{ApiError, Fault, ProcessType};
 
 use super::port::{self, PortChange, PortFlags};
-use super::{limit, place};
+use super::{limit, place, scheduler};
 use crate::releases::deployments::DeployOptions;
 use crate::releases::release;
 use crate::support::context::Context;
@@ -43,6 +43,8 @@ enum Verb {
         #[command(flatten)]
         options: DeployOptions,
     },
+    /// Give all process types whose scheduler this app is back to the built-in scheduler
+    HandBack,
 }
 
 #[derive(Clone, Copy, Debug, Default, clap::ValueEnum)]
@@ -77,6 +79,9 @@ struct Set {
     /// Priority when capacity is short: `low`, `normal` or `high`
     #[arg(long)]
     priority: Option<Priority>,
+    /// Let this app choose the hosts of new jobs; `default` is the built-in scheduler. It needs no release, and no other setting goes with it
+    #[arg(long, value_name = "APP")]
+    scheduler: Option<String>,
     #[command(flatten)]
     command: CommandFlags,
     /// First return to the command of the image or the Procfile, and to the image's health check
@@ -130,9 +135,10 @@ pub(crate) fn process(context: &Context, args: Processes) -> Result<()> {
             Subject::Commands => list(context, &controller, &app),
             Subject::Limits => limit::list(context, &context.configured(&controller, &app)?),
             Subject::Ports => port::show(context, &controller, &app),
-            Subject::Placement => place::list(context, &app, &context.configured(&controller, &app)?, None),
+            Subject::Placement => place::list(context, &controller, &app, None),
         },
         Verb::Set(args) => set(context, &controller, &app, &args),
+        Verb::HandBack => scheduler::hand_back(context, &controller, &app),
         Verb::Remove { kind, options } => {
             release::change(context, &controller, &app, &options, &format!("process remove {kind}"), |new| {
                 remove(new, &kind)
@@ -155,6 +161,14 @@ fn set(context: &Context, controller: &Client, app: &App, args: &Set) -> Result<
     said.extend(args.remove_port.map(|number| format!("without port {number}")));
     said.extend(args.tags.iter().map(|tag| format!("tag {tag}")));
     said.extend(args.priority.map(|priority| format!("priority {priority}")));
+    if let Some(name) = &args.scheduler {
+        if !said.is_empty() || args.reset || args.command != CommandFlags::default() || options.dry_run {
+            return Err(invalid("--scheduler creates no release, so it goes with no other setting and has no dry run")
+                .hint("run two commands")
+                .into());
+        }
+        return scheduler::set(context, controller, (app, kind), name);
+    }
     let settings = Settings { main_type: Some(kind.clone()), main: args.command.settings(), ..Settings::default() };
     // Only a command adds a type, so that a mistyped name with a limit starts no job.
     let sets_command = said.is_empty() || args.reset || args.command != CommandFlags::default();

@@ -73,6 +73,7 @@ pub(crate) fn hide(controller: &Controller, change: Change, app: &App) -> Result
         let error = Fault::PartOfPlatform.error(format!("app {} is a part of the platform", app.name));
         return Err(error.hint("`slipway host stop --purge` removes all of the platform"));
     }
+    super::formations::schedulers::check_unused(store, &app)?;
     let id = app.id.as_str();
     if TRASH.get(store, &[id])?.is_some() {
         let text = format!("app {} is still being undeleted", app.name);
@@ -123,6 +124,7 @@ pub(crate) fn erase(controller: &Controller, change: Change, app: &App) -> Resul
             .delete_prefix(&cell::TASKS.key(&[id, ""]))
             .delete_prefix(&cell::TASK_PROGRESS.key(&[id, ""]))
             .delete(&cell::HOST_TIMEOUTS.key(&[id]))
+            .delete_prefix(&cell::ASSIGNMENTS.key(&[id, ""]))
             .delete(&REPOSITORIES.key(&[id]))
             .delete(&api::objects::REGISTRIES.key(&[id]))
             .delete(&api::objects::CONNECTIONS.key(&[id]))

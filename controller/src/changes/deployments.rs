@@ -195,6 +195,9 @@ fn plan(
     let strategy = how.strategy.unwrap_or(app.strategy);
     let rollout = how.rollout.as_ref().map_or_else(|| app.rollout.clone(), |change| change.over(&app.rollout));
     validate::rollout(&rollout, strategy)?;
+    if asked.undoes.is_none() {
+        super::formations::schedulers::check_strategy(&controller.store, app, strategy)?;
+    }
     let deploy_timeout = how.deploy_timeout.unwrap_or(app.deploy_timeout);
     validate::deploy_timeout(deploy_timeout)?;
     let mut deployment = Deployment {

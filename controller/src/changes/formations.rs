@@ -2,6 +2,7 @@
 
 pub(crate) mod autoscale;
 pub(crate) mod scale;
+pub(crate) mod schedulers;
 
 use std::collections::BTreeMap;
 

@@ -62,6 +62,9 @@ pub(crate) fn object(controller: &Controller, caller: &Caller, object: &BackupOb
             let app = app.as_ref().map(|app| target.owner(app)).transpose()?;
             host_timeouts::restore(controller, caller, app.as_ref(), timeouts)
         }
+        BackupObject::Assignment(saved) => {
+            formations::schedulers::restore(controller, caller, &target.owner(&saved.app)?, saved)
+        }
         BackupObject::Route(route) => target.route(route),
         BackupObject::Certificate { domain, certificate } => target.certificate(domain, certificate),
         BackupObject::Provider(provider) => target.provider(provider),

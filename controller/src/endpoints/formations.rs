@@ -1,6 +1,7 @@
 //! Endpoints that read, set and scale formations.
 
 pub(crate) mod expanded;
+pub(crate) mod schedulers;
 
 use api::controller::{Deleted, NewFormation, NewScale, ScaleRequest, ScaleState};
 use api::objects::{ACTIVE_DEPLOYMENTS, FORMATIONS, SCALES};

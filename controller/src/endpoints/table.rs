@@ -124,7 +124,7 @@ fn with_compose(service: Service<Controller>) -> Service<Controller> {
 
 fn with_network(service: Service<Controller>) -> Service<Controller> {
     let service = super::cluster::host_loss::with_endpoints(super::cluster::entry::with_endpoints(service));
-    super::cluster::host_timeouts::with_endpoints(service)
+    super::cluster::host_timeouts::with_endpoints(formations::schedulers::with_endpoints(service))
         .raw(&endpoints::NETWORK, |c, _, out| etag::respond(out, &network::policy(&c.store)?))
         .on(&endpoints::NETWORK_SET, |c, call, body| network::set_policy(c, call, &body))
         .on(&endpoints::APP_NETWORKS, |c, _, ()| network::of_apps(c))

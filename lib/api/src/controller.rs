@@ -49,6 +49,7 @@ mod routes;
 mod running;
 pub(crate) mod runs;
 pub(crate) mod scheduled_backups;
+mod schedulers;
 pub(crate) mod sessions;
 pub(crate) mod sinks;
 mod storage;
@@ -102,6 +103,7 @@ pub use scheduled_backups::{
     BackupDestination, BackupEntry, BackupOperation, BackupProblem, BackupResults, BackupSchedule, BackupWork,
     HostStep, NewBackupOperation, NewVolumeRestore, RestoreChoice, ScheduledBackups,
 };
+pub use schedulers::{AppSchedulers, NewScheduler};
 pub use sessions::{
     CreatedSession, LinkSignIn, NewSession, OidcRule, OidcRuleChange, OidcSettings, OidcSignIn, OidcStart, OidcStatus,
     Session, SignInLink, SignInMethod, SignInOptions,
@@ -236,6 +238,18 @@ endpoints! {
     /// Set or remove the host timeout of a datastore.
     DATASTORE_HOST_TIMEOUT_SET: put "/providers/:provider/resources/:resource/datastore/host-timeout", Needs::Some(Role::AppAdmin), NewHostTimeout => EffectiveHostTimeouts,
         changes("changed the host timeout of the database of {app}");
+
+    /// Get the custom schedulers of an app's process types, and the process types that the app schedules.
+    SCHEDULERS: get "/apps/:app/schedulers", Needs::App(Role::AppRead), () => AppSchedulers, READS;
+    /// Let another app choose the hosts of a process type's new jobs. Running jobs stay where they are.
+    SCHEDULER_SET: put "/apps/:app/schedulers/:type", Needs::Cluster, NewScheduler => AppSchedulers,
+        changes("named a scheduler for {app}");
+    /// Hand a process type back to the built-in scheduler.
+    SCHEDULER_DELETE: delete "/apps/:app/schedulers/:type", Needs::App(Role::AppAdmin), () => AppSchedulers,
+        changes("handed a process type of {app} back to the built-in scheduler");
+    /// Hand all process types that this app schedules back to the built-in scheduler. Returns them as `APP/TYPE`.
+    HAND_BACK: post "/apps/:app/hand-back", Needs::App(Role::AppAdmin), () => Vec<String>,
+        changes("handed the jobs that {app} schedules back to the built-in scheduler");
 
     /// List an app's links: the names of other apps whose services its jobs may connect to.
     LINKS: get "/apps/:app/links", Needs::App(Role::AppRead), () => Vec<AppName>, READS;

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use host_types::cell::{FormationCondition, FormationSpec, OneOff, Task, TaskProgress, VolumeHome};
 use host_types::host::{Claim, EndedJob, Host, HostTimeouts, Ledger};
 use host_types::job::JobStatus;
+use host_types::scheduling::{Assignment, Choice};
 use host_types::{AppId, HostId, JobId};
 use serde::{Deserialize, Serialize};
 use store_client::table::{SmallTable, Table};
@@ -47,6 +48,10 @@ pub const MARK: Table<()> = Table::new("cell/mark/");
 pub const HOST_TIMEOUTS: Table<HostTimeouts> = Table::new("cell/host-timeouts/");
 /// The id of the cluster's row in [`HOST_TIMEOUTS`]. It is not a valid app id.
 pub const CLUSTER: &str = "@cluster";
+/// The process types that have a custom scheduler, by app id and process type.
+pub const ASSIGNMENTS: SmallTable<Assignment> = SmallTable::new("cell/assignments/");
+/// The choice of a custom scheduler that awaits its answer, by app id and process type.
+pub const CHOICES: Table<Choice> = Table::new("cell/choices/");
 /// The leader of each scheduler, under its lease, by the scheduler's name.
 pub const LEADERS: Table<Leader> = Table::new("cell/leaders/");
 

@@ -51,6 +51,18 @@ pub fn member_api_socket(run_dir: &Path) -> PathBuf {
     member_api_dir(run_dir).join("desk.sock")
 }
 
+/// The directory of [`placement_socket`]: the only part of the run directory that custom schedulers see.
+#[must_use]
+pub fn placement_dir(run_dir: &Path) -> PathBuf {
+    run_dir.join("placement")
+}
+
+/// The API for apps that schedule services.
+#[must_use]
+pub fn placement_socket(run_dir: &Path) -> PathBuf {
+    placement_dir(run_dir).join("api.sock")
+}
+
 /// The API of discovery, on every host.
 #[must_use]
 pub fn discovery_socket(run_dir: &Path) -> PathBuf {

@@ -1,15 +1,22 @@
-//! The API for custom schedulers: read the cell, watch it, and commit claims.
+//! The two APIs for custom schedulers.
 //!
-//! A claim's specification contains its app's environment, so callers must be allowed to see secrets.
+//! An app that schedules services uses [`STATE`] and [`PLACE`] on its host's [`crate::paths::placement_socket`]. Root can also read
+//! the whole cell and commit claims, on the scheduler role's socket. A claim's specification contains its app's environment.
 
 use host_types::host::StopOrder;
 use host_types::job::JobSpec;
+use host_types::scheduling::{Placed, Placement, SchedulerState};
 use host_types::{HostId, JobId};
 use rpc::endpoint::{Endpoint, Lines};
 use serde::{Deserialize, Serialize};
 
 /// The name of the service whose sockets offer this.
 pub const SERVICE: &str = "scheduler";
+
+/// The hosts, and the processes of the calling app's assignments. With `after=REVISION`, it waits for a change.
+pub const STATE: Endpoint<(), SchedulerState> = Endpoint::get("/state");
+/// Start one job of such a process.
+pub const PLACE: Endpoint<Placement, Placed> = Endpoint::post("/place");
 
 /// The whole cell at one revision.
 pub const CELL: Endpoint<(), CellUpdate> = Endpoint::get("/cell");

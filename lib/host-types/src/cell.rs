@@ -223,9 +223,18 @@ pub struct ProcessCondition {
     /// Time of the last crash, in Unix milliseconds; 0 if unknown.
     #[serde(default)]
     pub crashed_ms: u64,
+    /// The state of its custom scheduler, while jobs wait for that or it is down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheduler: Option<crate::scheduling::SchedulerCondition>,
 }
 
 impl ProcessCondition {
+    /// The number of jobs that wait for their custom scheduler to choose a host.
+    #[must_use]
+    pub fn waiting_for_scheduler(&self) -> u32 {
+        self.scheduler.as_ref().map_or(0, |scheduler| scheduler.waiting)
+    }
+
     /// The fault of a host for which the last job has failed, if the next one waits out a backoff.
     #[must_use]
     pub fn host_fault(&self) -> Option<crate::Fault> {

@@ -16,6 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::error::{ApiError, Code};
 
 mod declare;
+mod findings;
 mod table;
 
 pub use table::Fault;

@@ -11,8 +11,11 @@ use crate::id::{AppId, AppName, HostId, JobId, ProcessType, ReleaseId};
 use crate::job::{DownReason, JobSpec};
 
 /// The newest format of store rows that this version reads. Format 2 lets releases share their unchanged values,
-/// format 3 is [`VISITORS_FORMAT`], and format 4 [`REVISIONS_FORMAT`].
-pub const STORE_FORMAT: u32 = 4;
+/// format 3 is [`VISITORS_FORMAT`], format 4 [`REVISIONS_FORMAT`], and format 5 [`PLACEMENT_FORMAT`].
+pub const STORE_FORMAT: u32 = 5;
+
+/// The first format with custom schedulers of services and with reserved hosts.
+pub const PLACEMENT_FORMAT: u32 = 5;
 
 /// The first format with the revisions of projects.
 pub const REVISIONS_FORMAT: u32 = 4;
@@ -128,6 +131,9 @@ pub struct History {
     /// The job that this one replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaces: Option<JobId>,
+    /// Whether it replaces that job because its custom scheduler chose another host.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub is_move: bool,
     /// The reason the job was stopped; empty if it was not.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stopped: String,

@@ -61,6 +61,10 @@ pub struct JobSpec {
     /// The platform files and sockets that are mounted in the job.
     #[serde(default)]
     pub platform: PlatformAccess,
+    /// Whether the socket for custom schedulers is mounted in the job. The built-in scheduler sets it for the apps that process
+    /// types name as theirs.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_scheduler: bool,
     /// Resource limits.
     #[serde(default)]
     pub resources: Resources,

@@ -10,7 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use host_types::cell::{FormationCondition, VolumeHome};
+use host_types::cell::{FormationCondition, ProcessCondition, VolumeHome};
 use host_types::host::{Capacity, Claim, EndedJob, Host};
 use host_types::job::{JobSpec, JobStatus, NetworkMode, Resources};
 use host_types::{AppId, HostId, JobId, ReleaseId, VolumeName};
@@ -197,9 +197,10 @@ impl Cell {
         self.volumes.get(volume).map(|(revision, _)| *revision)
     }
 
-    /// Apps with jobs that wait for capacity.
+    /// Apps with jobs that wait for capacity, or for their custom scheduler.
     pub fn blocked_apps(&self) -> impl Iterator<Item = &AppId> {
-        let blocked = |trouble: &&FormationCondition| trouble.processes.values().any(|process| process.blocked > 0);
+        let waits = |process: &ProcessCondition| process.blocked > 0 || process.waiting_for_scheduler() > 0;
+        let blocked = move |trouble: &&FormationCondition| trouble.processes.values().any(waits);
         self.troubles.values().filter(blocked).map(|trouble| &trouble.app)
     }
 
@@ -305,7 +306,17 @@ impl Cell {
     /// Whether a job's end was recorded.
     #[must_use]
     pub fn has_ended(&self, app: &AppId, job: &JobId) -> bool {
-        self.ended.contains(app, job)
+        self.ended.ended_ms(app, job).is_some()
+    }
+
+    /// The recorded end of a job, in Unix milliseconds.
+    pub(crate) fn ended_ms(&self, app: &AppId, job: &JobId) -> Option<u64> {
+        self.ended.ended_ms(app, job)
+    }
+
+    /// The claims of a group.
+    pub fn members(&self, key: &GroupKey) -> impl Iterator<Item = &ClaimEntry> + use<'_> {
+        self.group_ix(key).into_iter().flat_map(|ix| &self.group(ix).members).map(|ix| self.claim_at(*ix))
     }
 
     /// The records of an app to remove so that `more` new ones fit, oldest first.

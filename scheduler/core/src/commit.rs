@@ -6,13 +6,14 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use host_types::cell::{FormationCondition, OneOff, TaskProgress};
 use host_types::host::{Capacity, Claim, EndedJob, History, Ledger, StopOrder};
 use host_types::job::{FileSource, JobSpec};
-use host_types::{AppId, HostId, JobId, ReleaseId, TaskName, VolumeName};
+use host_types::{AppId, HostId, JobId, ProcessType, ReleaseId, TaskName, VolumeName};
 
 use crate::cell::{Cell, add, need, subtract};
 use crate::limits::{BYTES_PER_TRANSACTION_MAX, OPS_PER_TRANSACTION_MAX};
@@ -84,6 +85,15 @@ pub enum Guard {
         /// The task name.
         name: TaskName,
         /// The revision; 0 when there is nothing yet.
+        revision: u64,
+    },
+    /// A custom scheduler's choice is at this revision.
+    Choice {
+        /// The app.
+        app: AppId,
+        /// The process type.
+        process_type: ProcessType,
+        /// The revision.
         revision: u64,
     },
     /// A claim is at this revision.
@@ -164,6 +174,10 @@ pub enum Write {
     TroubleGone {
         app: AppId,
         release: ReleaseId,
+    },
+    ChoiceGone {
+        app: AppId,
+        process_type: ProcessType,
     },
 }
 
@@ -324,7 +338,9 @@ pub fn scope_of(proposals: &[Proposal]) -> Scope {
             Action::Settle { one_off, .. } => drop(apps.insert(one_off.spec.app.clone())),
             Action::Advance { progress, .. } => drop(apps.insert(progress.app.clone())),
             Action::Report(trouble) => drop(apps.insert(trouble.app.clone())),
-            Action::Clear { app, .. } | Action::Forget { app, .. } => drop(apps.insert(app.clone())),
+            Action::Clear { app, .. } | Action::Forget { app, .. } | Action::Answer { app, .. } => {
+                apps.insert(app.clone());
+            }
             // These do not name their app. They are rarely refused, so plan everything again.
             Action::Stop { .. } | Action::Close { .. } => return Scope::All,
             Action::Sweep { .. } => {}
@@ -485,6 +501,12 @@ impl<'a> Building<'a> {
                 }
             }
             Action::Advance { .. } => self.advance(&step.action),
+            Action::Answer { app, process_type, revision } => {
+                let (app, process_type) = (app.clone(), process_type.clone());
+                let guard = Guard::Choice { app: app.clone(), process_type: process_type.clone(), revision: *revision };
+                self.guards.insert(guard);
+                self.writes.push(Write::ChoiceGone { app, process_type });
+            }
             Action::Sweep { host, job } => {
                 let (host, job) = (host.clone(), job.clone());
                 self.guards.insert(Guard::NoClaim { host: host.clone(), job: job.clone() });
@@ -534,6 +556,12 @@ impl<'a> Building<'a> {
             self.guards.insert(Guard::Absent { host: host.clone() });
         }
         let restart = if let Source::Formation { restart, .. } = source { restart.as_ref() } else { None };
+        let placed = match source {
+            Source::Formation { chosen_by: Some(name), .. } => {
+                format!("{}; the scheduler {name} chose the host", step.why)
+            }
+            _ => step.why.to_string(),
+        };
         let need = need(&spec.resources);
         self.ledger(host, |held| add(held, need));
         for mount in &spec.volumes {
@@ -552,8 +580,9 @@ impl<'a> Building<'a> {
             stop: None,
             created_ms: self.execution.stamp.wall_ms,
             history: History {
-                placed: step.why.to_string(),
+                placed,
                 replaces: step.why.replaces().cloned(),
+                is_move: matches!(step.why, Why::Moves(_)),
                 restart_of: restart.map(|(job, _)| job.clone()),
                 restarts: restart.map_or(0, |(_, restarts)| *restarts),
                 ..History::default()

@@ -11,9 +11,13 @@ use host_types::job::JobSpec;
 use host_types::{AppId, AppName, JobId, ProcessType, ReleaseId, TaskName};
 use stdx::Instant;
 
+use crate::custom::Schedulers;
+
 /// The desired state: formations, one-off requests and tasks.
 #[derive(Debug, Default)]
 pub struct Desired {
+    /// The custom schedulers of process types, and their choices.
+    pub schedulers: Schedulers,
     apps: BTreeMap<AppId, BTreeMap<ReleaseId, Formation>>,
     requests: BTreeMap<JobId, Request>,
     tasks: BTreeMap<AppId, BTreeMap<TaskName, KnownTask>>,
@@ -145,11 +149,12 @@ impl Desired {
         self.requests.values()
     }
 
-    /// Every app with a formation, a request or a task.
+    /// Every app with a formation, a request, a task or a choice.
     #[must_use]
     pub fn apps(&self) -> BTreeSet<AppId> {
         let requesting = self.requests.values().map(|request| &request.template.spec.app);
-        self.apps.keys().chain(requesting).chain(self.tasks.keys()).cloned().collect()
+        let chosen = self.schedulers.choices().map(|(_, choice)| &choice.app);
+        self.apps.keys().chain(requesting).chain(self.tasks.keys()).chain(chosen).cloned().collect()
     }
 
     /// The host timeouts of an app, or of the cluster, were written or deleted.

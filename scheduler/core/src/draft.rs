@@ -23,6 +23,8 @@ pub(crate) struct Draft<'a> {
     pub(crate) rng: &'a mut Rng,
     /// The `DYNO` numbers in use, of the groups that this plan has placed jobs of.
     pub(crate) dyno_numbers: BTreeMap<crate::cell::GroupKey, BTreeSet<u32>>,
+    /// The new jobs of the choices that this plan carries out.
+    pub(crate) answered: BTreeSet<JobId>,
     /// By host number.
     taken: Vec<Capacity>,
     /// The jobs that this plan places, by app and host.
@@ -44,6 +46,7 @@ impl<'a> Draft<'a> {
             now,
             rng,
             dyno_numbers: BTreeMap::new(),
+            answered: BTreeSet::new(),
             taken: alloc::vec![Capacity::default(); cell.hosts().len()],
             placed: BTreeMap::new(),
             ports: BTreeMap::new(),
@@ -137,7 +140,11 @@ impl<'a> Draft<'a> {
 
     /// Count a job of `spec` as placed on `host`. Returns the specification for that host.
     pub(crate) fn take(&mut self, host: HostIx, spec: &Arc<JobSpec>) -> Arc<JobSpec> {
-        let spec = self.settled(host, spec);
+        let mut spec = self.settled(host, spec);
+        // A build has no release, and runs the code of strangers.
+        if spec.release.is_some() && self.desired.schedulers.is_scheduler(&spec.app) {
+            Arc::make_mut(&mut spec).is_scheduler = true;
+        }
         let taken = &mut self.taken[host.0 as usize];
         *taken = crate::cell::add(*taken, need(&spec.resources));
         *self.placed.entry(spec.app.clone()).or_default().entry(host).or_default() += 1;

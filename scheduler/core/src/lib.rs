@@ -16,7 +16,7 @@
 //!   revision, so nothing is decided twice.
 //! - `service` maintains formations, `ephemeral` runs one-off requests, `tasks` creates requests when they are due,
 //!   `cleanup` turns ended claims into records, [`placement`] picks hosts, `volumes` blocks jobs whose volume is held or
-//!   lost, and [`commit`] builds transactions.
+//!   lost, [`custom`] checks the hosts that custom schedulers choose, and [`commit`] builds transactions.
 //!
 //! Invariants: a new claim is guarded by the planned revisions of its host's ledger and of its formation or request, so
 //! two schedulers can neither overfill a host nor place one request twice. The leading scheduler adds its leadership as
@@ -38,6 +38,7 @@ pub mod cell;
 mod cleanup;
 pub mod commit;
 mod crash;
+pub mod custom;
 pub mod desired;
 mod draft;
 mod ephemeral;

@@ -25,6 +25,12 @@ pub const REBALANCE_AFTER: Duration = Duration::from_secs(30);
 /// Maximum time after a host's recovery for which its outdated router waits for the current one.
 pub const SUCCESSOR_WAIT: Duration = Duration::from_mins(1);
 
+/// The time without a placement after which the jobs that wait for a custom scheduler count as blocked.
+pub const CHOICE_WAIT: Duration = Duration::from_secs(10);
+
+/// The time after a crash in which a custom scheduler's job restarts on the same host. It covers the longest backoff.
+pub const IN_PLACE_MAX: Duration = Duration::from_mins(1);
+
 /// Crashes per desired job that are restarted without backoff.
 pub const FREE_RESTARTS: u32 = 5;
 

@@ -81,6 +81,23 @@ enum Obstacle {
     Jobs,
 }
 
+impl Obstacle {
+    /// Completes the sentence "the host ...".
+    fn told(self) -> &'static str {
+        match self {
+            Obstacle::Absent => "is down",
+            Obstacle::Draining => "is draining",
+            Obstacle::Unfit => "is unfit",
+            Obstacle::Tags => "lacks the required tags",
+            Obstacle::Volume => "does not have the job's volume",
+            Obstacle::Port => "has the port in use",
+            Obstacle::Memory { .. } => "has too little free memory",
+            Obstacle::Cpu => "has too little free CPU",
+            Obstacle::Jobs => "is at its job limit",
+        }
+    }
+}
+
 impl Refusal {
     fn count(&mut self, obstacle: Obstacle) {
         let of = match obstacle {
@@ -171,6 +188,28 @@ pub(crate) fn choose(draft: &mut Draft<'_>, template: &Template, counts: &Counts
     }
     let fallback = if preempt(draft, template, None) { None } else { unfit_with_capacity(draft, template, counts) };
     fallback.ok_or_else(|| refusal.to_string())
+}
+
+/// The hosts among which a custom scheduler can choose for one more job.
+pub(crate) fn eligible(draft: &Draft<'_>, template: &Template) -> Vec<HostIx> {
+    if volumes::blockage(draft, &template.spec).is_some() {
+        return Vec::new();
+    }
+    let hosts = draft.cell.zones().values().flatten().copied();
+    let fit = Vec::from_iter(hosts.filter(|ix| obstacle(draft, template, *ix).is_none()));
+    if fit.is_empty() { Vec::from_iter(unfit_with_capacity(draft, template, &Counts::default())) } else { fit }
+}
+
+/// The reason why a host is not [`eligible`], if it is not.
+pub(crate) fn objection(draft: &Draft<'_>, template: &Template, ix: HostIx) -> Option<String> {
+    if let Some(reason) = volumes::blockage(draft, &template.spec) {
+        return Some(reason);
+    }
+    let obstacle = obstacle(draft, template, ix)?;
+    if eligible(draft, template).contains(&ix) {
+        return None;
+    }
+    Some(alloc::format!("{} {}", draft.cell.host(ix).id, obstacle.told()))
 }
 
 /// An unfit host may still be able to start a job. One-off jobs wait instead, since they are not tried again, and so do jobs with

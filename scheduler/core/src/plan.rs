@@ -10,13 +10,13 @@ use core::fmt;
 use host_types::cell::{FormationCondition, OneOff, TaskProgress};
 use host_types::host::{EndedJob, StopOrder};
 use host_types::job::JobSpec;
-use host_types::{AppId, HostId, JobId, ProcessType, ReleaseId, TaskName};
+use host_types::{AppId, AppName, HostId, JobId, ProcessType, ReleaseId, TaskName};
 use stdx::{Instant, Rng};
 
 use crate::cell::Cell;
 use crate::desired::Desired;
 use crate::draft::Draft;
-use crate::{cleanup, ephemeral, service, tasks};
+use crate::{cleanup, custom, ephemeral, service, tasks};
 
 /// The apps to plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,6 +102,8 @@ pub enum Source {
         revision: u64,
         /// The crashed job that the new one is started for, and the number of crashes that have led to it.
         restart: Option<(JobId, u32)>,
+        /// The custom scheduler that chose the host.
+        chosen_by: Option<AppName>,
     },
     /// A one-off request.
     Request {
@@ -188,6 +190,15 @@ pub enum Action {
         /// The shards to stop, with their revisions.
         stopped: Vec<(Box<OneOff>, u64)>,
     },
+    /// Delete a custom scheduler's choice, which is either carried out by the same proposal or refused.
+    Answer {
+        /// The app.
+        app: AppId,
+        /// The process type.
+        process_type: ProcessType,
+        /// The choice's revision.
+        revision: u64,
+    },
     /// Delete a status that belongs to no claim.
     Sweep {
         /// The host that wrote the status.
@@ -239,6 +250,16 @@ pub enum Why {
         /// Its host.
         host: HostId,
     },
+    /// A custom scheduler moves this job to another host.
+    Moves(JobId),
+    /// A job that its custom scheduler has moved is up on the other host.
+    Moved,
+    /// A job lacks the socket for custom schedulers, and its app has become one.
+    NowSchedules,
+    /// A custom scheduler's choice is carried out.
+    Chosen,
+    /// A custom scheduler's choice does not fit the present state.
+    Outdated,
     /// A job's host is draining or no longer eligible.
     Leaving(HostId),
     /// A job has not started, and its host is unfit.
@@ -285,7 +306,7 @@ impl Why {
     #[must_use]
     pub fn replaces(&self) -> Option<&JobId> {
         match self {
-            Why::Replaces { job, .. } | Why::Follows { job, .. } => Some(job),
+            Why::Replaces { job, .. } | Why::Follows { job, .. } | Why::Moves(job) => Some(job),
             _ => None,
         }
     }
@@ -299,6 +320,11 @@ impl fmt::Display for Why {
             Why::Replaces { job, host } => write!(f, "{host} is lost, replacing {}", job.short()),
             Why::Follows { job, host } => write!(f, "{} leaves {host}", job.short()),
             Why::Leaving(host) => write!(f, "{host} is draining or no longer eligible"),
+            Why::Moves(job) => write!(f, "{} moves here", job.short()),
+            Why::Moved => f.write_str("its scheduler moved it to another host"),
+            Why::NowSchedules => f.write_str("its app has become a scheduler, and only new jobs get the socket"),
+            Why::Chosen => f.write_str("it is carried out"),
+            Why::Outdated => f.write_str("it does not fit the present state"),
             Why::Unfit(host) => write!(f, "{host} cannot start jobs"),
             Why::Returned(host) => write!(f, "the job that it was to replace stays on {host}"),
             Why::Surplus { have, want } => write!(f, "had {have} jobs, {want} desired"),
@@ -324,12 +350,13 @@ pub fn plan(desired: &Desired, cell: &Cell, scope: &Scope, now: Instant, rng: &m
     let apps = widened(desired, cell, scope);
     cleanup::sweep(&mut draft);
     service::plan(&mut draft, &apps);
+    custom::refuse_rest(&mut draft, &apps);
     tasks::plan(&mut draft, &apps);
     ephemeral::plan(&mut draft, &apps);
     draft.finish()
 }
 
-/// Add the apps that wait for capacity, because any change may have freed some.
+/// Add the apps that wait for capacity, because any change may have freed some, and those whose scheduler has changed.
 fn widened(desired: &Desired, cell: &Cell, scope: &Scope) -> BTreeSet<AppId> {
     let mut apps = match scope {
         Scope::All => {
@@ -339,6 +366,9 @@ fn widened(desired: &Desired, cell: &Cell, scope: &Scope) -> BTreeSet<AppId> {
         }
         Scope::Apps(apps) => apps.clone(),
     };
+    let assigned = apps.iter().flat_map(|app| desired.schedulers.assigned_to(app));
+    let assigned = Vec::from_iter(assigned.map(|assignment| assignment.app.clone()));
+    apps.extend(assigned);
     apps.extend(cell.blocked_apps().cloned());
     apps.extend(ephemeral::waiting_apps(desired).cloned());
     apps

@@ -8,19 +8,23 @@ use alloc::vec::Vec;
 use host_types::cell::{FormationCondition, ProcessCondition};
 use host_types::host::StopOrder;
 use host_types::job::{DYNO, JobSpec, Lifecycle};
+use host_types::scheduling::SchedulerCondition;
 use host_types::{AppId, JobId, ProcessType, ReleaseId};
 
 use crate::cell::{Availability, ClaimEntry, Crashes, GroupKey, HostIx, Phase};
 use crate::cleanup::{end_lost, is_over};
-use crate::crash;
 use crate::desired::{Spread, Want};
 use crate::draft::Draft;
 use crate::limits::REBALANCE_AFTER;
 use crate::placement::{self, Counts};
 use crate::plan::{Action, Ending, Source, Step, Why};
 use crate::volumes;
+use crate::{crash, custom};
 
+mod assigned;
 mod succession;
+
+use assigned::Spot;
 
 type Troubles = BTreeMap<(AppId, ReleaseId), BTreeMap<ProcessType, ProcessCondition>>;
 
@@ -76,6 +80,8 @@ struct Members<'a> {
     /// Claims whose crash this plan records.
     crashed: Vec<&'a ClaimEntry>,
     crashes: Crashes,
+    /// The reasons of the leaving claims that could stay on their hosts.
+    departures: BTreeMap<&'a JobId, Why>,
 }
 
 /// Whether a job's restart policy forbids a replacement. Its claim counts until the controller stops it and lowers the count.
@@ -89,6 +95,8 @@ fn members<'a>(draft: &mut Draft<'a>, target: &Target<'_>) -> Members<'a> {
     let cell = draft.cell;
     let mut members = Members { crashes: cell.crashes(&target.key), ..Members::default() };
     let Some(ix) = cell.group_ix(&target.key) else { return members };
+    let moving = assigned::moving(draft, target);
+    let is_scheduler = draft.desired.schedulers.is_scheduler(&target.key.app);
     for claim in cell.group(ix).members.iter().map(|ix| cell.claim_at(*ix)) {
         if claim.lifecycle == Lifecycle::Batch {
             continue;
@@ -137,6 +145,19 @@ fn members<'a>(draft: &mut Draft<'a>, target: &Target<'_>) -> Members<'a> {
         let stays = |want: &Want| want.template.is_door || volumes::pins(draft, &want.template.spec, claim.host);
         // The controller and the git receiver work through their host's store member, blob store and disk.
         let fits = !(is_avoided && is_system) && target.want.is_none_or(|(_, want)| host.has_tags(&want.template.tags));
+        let lacks_socket = is_scheduler && !claim.is_scheduler;
+        if lacks_socket && !claim.volumes().is_empty() && host.is_present() {
+            // Its successor cannot start beside it.
+            stop(draft, claim, Why::NowSchedules);
+            members.active.push(claim);
+            continue;
+        }
+        if moving.contains(&claim.job) {
+            members.departures.insert(&claim.job, Why::Moved);
+        } else if lacks_socket {
+            members.departures.insert(&claim.job, Why::NowSchedules);
+        }
+        let fits = fits && !members.departures.contains_key(&claim.job);
         match availability {
             Availability::Open if fits => members.active.push(claim),
             Availability::Draining if fits && target.want.is_some_and(|(_, want)| stays(want)) => {
@@ -161,11 +182,12 @@ fn group(draft: &mut Draft<'_>, target: &Target<'_>, troubles: &mut Troubles) {
     match target.want {
         None => unwanted(draft, target, &members),
         Some((revision, want)) => {
-            let gap = match want.spread {
+            let mut gap = match want.spread {
                 Spread::Total => total(draft, target, want, revision, &members),
                 Spread::EachHost => each_host(draft, target, want, revision, &members),
             };
-            trouble(target, want, &members, &gap, troubles);
+            gap.scheduler = assigned::condition(draft, target, want, &mut gap);
+            trouble(target, want, &members, gap, troubles);
         }
     }
 }
@@ -191,6 +213,11 @@ struct Gap {
     blocked: u32,
     reason: String,
     waits: bool,
+    /// The number of jobs for which a custom scheduler has yet to choose a host.
+    unchosen: u32,
+    /// Whether the plan carries out a choice.
+    has_chosen: bool,
+    scheduler: Option<SchedulerCondition>,
 }
 
 fn total(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, members: &Members<'_>) -> Gap {
@@ -206,15 +233,25 @@ fn total(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64,
     }
     let gap = fill(draft, target, want, revision, members);
     if have == count && members.leaving.is_empty() && members.lost.is_empty() {
-        rebalance(draft, target, want, revision, &members.active);
+        if assigned::assignment(draft, target).is_none() {
+            rebalance(draft, target, want, revision, &members.active);
+        } else if let Some((spot, job)) = assigned::next_move(draft, &target.key, want, &members.active) {
+            let steps = place(draft, target, want, revision, spot, (Why::Moves(job), None));
+            draft.propose(steps);
+        }
     }
     let up = members.active.iter().filter(|claim| claim.phase == Phase::Up).count();
     let spare = (up + members.leaving.len()).saturating_sub(count).min(members.leaving.len());
     for claim in members.leaving.iter().take(spare) {
-        let host = draft.cell.host(claim.host).id.clone();
-        stop(draft, claim, Why::Leaving(host));
+        stop_leaving(draft, members, claim);
     }
     gap
+}
+
+fn stop_leaving(draft: &mut Draft<'_>, members: &Members<'_>, claim: &ClaimEntry) {
+    let why = members.departures.get(&claim.job).cloned();
+    let why = why.unwrap_or_else(|| Why::Leaving(draft.cell.host(claim.host).id.clone()));
+    stop(draft, claim, why);
 }
 
 /// The most jobs of the group that one host has, and how many each has that has some.
@@ -250,8 +287,8 @@ fn rebalance(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
         }
     }
     if let Some((_, ix)) = emptiest {
-        let step = place(draft, target, want, revision, ix, (Why::Rebalance, None));
-        draft.propose(alloc::vec![step]);
+        let steps = place(draft, target, want, revision, ix.into(), (Why::Rebalance, None));
+        draft.propose(steps);
     }
 }
 
@@ -265,7 +302,7 @@ fn fill(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, 
     }
     // Before the backoff, which would hide the reason.
     if let Some(reason) = volumes::blockage(draft, &want.template.spec) {
-        return Gap { blocked: small(missing), reason, waits: false };
+        return Gap { blocked: small(missing), reason, ..Gap::default() };
     }
     let due = crash::due(members.crashes, want.count);
     let is_first_try =
@@ -280,6 +317,7 @@ fn fill(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, 
     // Some that leave may have a successor already.
     let followed = (members.lost.len() + members.leaving.len()).saturating_sub(missing);
     let mut leaving = members.leaving.iter().skip(followed);
+    let is_assigned = assigned::assignment(draft, target).is_some();
     for n in 0..missing {
         if n >= moved && draft.now < due {
             draft.wake_at(due, &target.key.app);
@@ -289,25 +327,34 @@ fn fill(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, 
         if draft.full(&target.key.app) {
             break;
         }
-        match placement::choose(draft, &want.template, &counts) {
-            Ok(host) => {
-                counts.add(draft.cell, host);
+        let lost_claim = lost.next();
+        let why = match (lost_claim, lost_claim.or_else(|| leaving.next())) {
+            (_, None) => Why::Missing { have: small(have + n) - gap.unchosen, want: want.count },
+            (Some(claim), _) => Why::Replaces { job: claim.job.clone(), host: draft.cell.host(claim.host).id.clone() },
+            (None, Some(claim)) => {
+                Why::Follows { job: claim.job.clone(), host: draft.cell.host(claim.host).id.clone() }
+            }
+        };
+        // Jobs that replace others take a crash only if no further job is missing for it.
+        let restart = if restarts.len() >= missing - n || why.replaces().is_none() { restarts.pop() } else { None };
+        let found = if is_assigned {
+            let crashed = if why.replaces().is_none() { restart.as_ref().map(|(job, _)| job) } else { None };
+            assigned::find(draft, &target.key, want, crashed, &gap)
+        } else {
+            placement::choose(draft, &want.template, &counts).map(|host| Some(host.into()))
+        };
+        match found {
+            Ok(Some(spot)) => {
+                counts.add(draft.cell, spot.host);
+                gap.has_chosen |= spot.choice.is_some();
                 let mut steps = Vec::new();
-                let mut why = Why::Missing { have: small(have + n), want: want.count };
-                if let Some(claim) = lost.next() {
-                    why = Why::Replaces { job: claim.job.clone(), host: draft.cell.host(claim.host).id.clone() };
-                    if !succession::may_return(draft, claim) {
-                        steps.extend(end_lost(draft, claim).unwrap_or_default());
-                    }
-                } else if let Some(claim) = leaving.next() {
-                    why = Why::Follows { job: claim.job.clone(), host: draft.cell.host(claim.host).id.clone() };
+                if let Some(claim) = lost_claim.filter(|claim| !succession::may_return(draft, claim)) {
+                    steps.extend(end_lost(draft, claim).unwrap_or_default());
                 }
-                // Jobs that replace others take a crash only if no further job is missing for it.
-                let restart =
-                    if restarts.len() >= missing - n || why.replaces().is_none() { restarts.pop() } else { None };
-                steps.push(place(draft, target, want, revision, host, (why, restart)));
+                steps.extend(place(draft, target, want, revision, spot, (why, restart)));
                 draft.propose(steps);
             }
+            Ok(None) => gap.unchosen += 1,
             Err(reason) => {
                 gap.blocked = small(missing - n);
                 gap.reason = reason;
@@ -325,8 +372,7 @@ fn each_host(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
         by_host.entry(claim.host).or_default().push(claim);
     }
     for claim in &members.leaving {
-        let host = draft.cell.host(claim.host).id.clone();
-        stop(draft, claim, Why::Leaving(host));
+        stop_leaving(draft, members, claim);
     }
     // An unreachable host resumes its jobs when it returns. A removed host never will.
     for claim in members.lost.iter().filter(|claim| draft.cell.host(claim.host).record.is_none()) {
@@ -362,8 +408,8 @@ fn each_host(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
             } else if !draft.full(&target.key.app) {
                 let crashed = restarts.iter().rposition(|(job, _)| job.host().as_ref() == Some(&host.id));
                 let cause = (Why::Missing { have, want: want.count }, crashed.map(|at| restarts.remove(at)));
-                let step = place(draft, target, want, revision, ix, cause);
-                draft.propose(alloc::vec![step]);
+                let steps = place(draft, target, want, revision, ix.into(), cause);
+                draft.propose(steps);
             }
         }
     }
@@ -373,8 +419,17 @@ fn each_host(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
 /// The reason for a new job, and the restart that it is, if it is one.
 type Cause = (Why, Option<(JobId, u32)>);
 
-fn place(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, host: HostIx, cause: Cause) -> Step {
+fn place(
+    draft: &mut Draft<'_>,
+    target: &Target<'_>,
+    want: &Want,
+    revision: u64,
+    spot: Spot<'_>,
+    cause: Cause,
+) -> Vec<Step> {
     let (why, restart) = cause;
+    let Spot { host, choice } = spot;
+    let chosen_by = choice.and(assigned::assignment(draft, target)).map(|assignment| assigned::name(draft, assignment));
     let spec = draft.take(host, &want.template.spec);
     let spec = numbered(draft, &target.key, spec, &why);
     let release = target.key.release.clone().expect("a target with a want is of a formation, which has a release");
@@ -384,10 +439,16 @@ fn place(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64,
         process_type: target.key.process_type.clone(),
         revision,
         restart,
+        chosen_by,
     };
-    let job = draft.job_on(host);
+    let job = choice.map_or_else(|| draft.job_on(host), |(_, choice)| choice.job.clone());
     let host = draft.cell.host(host).id.clone();
-    Step { action: Action::Place { source, spec, host, job }, why }
+    let mut steps = alloc::vec![Step { action: Action::Place { source, spec, host, job: job.clone() }, why }];
+    if let Some(stored) = choice {
+        draft.answered.insert(job);
+        steps.push(custom::answer(stored, Why::Chosen));
+    }
+    steps
 }
 
 /// The specification with the `DYNO` number of the lost job that it replaces, or else the lowest that no living job of the group has.
@@ -397,9 +458,8 @@ fn numbered(draft: &mut Draft<'_>, key: &GroupKey, spec: Arc<JobSpec>, why: &Why
     }
     let cell = draft.cell;
     if !draft.dyno_numbers.contains_key(key) {
-        let members =
-            cell.group_ix(key).into_iter().flat_map(|ix| cell.group(ix).members.iter()).map(|ix| cell.claim_at(*ix));
-        let living = members.filter(|claim| !is_over(claim) && draft.availability(claim) != Availability::Lost);
+        let living =
+            cell.members(key).filter(|claim| !is_over(claim) && draft.availability(claim) != Availability::Lost);
         let numbers = living.filter_map(|claim| claim.dyno_number).collect();
         draft.dyno_numbers.insert(key.clone(), numbers);
     }
@@ -455,11 +515,19 @@ fn stop(draft: &mut Draft<'_>, claim: &ClaimEntry, why: Why) {
     }
 }
 
-fn trouble(target: &Target<'_>, want: &Want, members: &Members<'_>, gap: &Gap, troubles: &mut Troubles) {
-    if gap.blocked == 0 && !gap.waits {
+fn trouble(target: &Target<'_>, want: &Want, members: &Members<'_>, gap: Gap, troubles: &mut Troubles) {
+    let Some(release) = target.key.release.clone() else { return };
+    let is_held_up = (gap.blocked > 0 && gap.unchosen == 0) || gap.waits;
+    if !is_held_up {
+        if gap.scheduler.is_some() {
+            // Its earlier crashes are not what it waits for.
+            let Gap { blocked, reason, scheduler, .. } = gap;
+            let trouble = ProcessCondition { blocked, reason, scheduler, ..ProcessCondition::default() };
+            let formation = troubles.entry((target.key.app.clone(), release)).or_default();
+            formation.insert(target.key.process_type.clone(), trouble);
+        }
         return;
     }
-    let Some(release) = target.key.release.clone() else { return };
     let wait = crash::wait(members.crashes, want.count);
     let reason = match members.crashes.host_fault {
         Some(fault) if gap.blocked == 0 => fault.stamp("its host cannot run it"),
@@ -471,6 +539,7 @@ fn trouble(target: &Target<'_>, want: &Want, members: &Members<'_>, gap: &Gap, t
         crashes: members.crashes.count,
         crashed_ms: members.crashes.last_ms,
         backoff_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
+        scheduler: gap.scheduler,
     };
     let formation = troubles.entry((target.key.app.clone(), release)).or_default();
     formation.insert(target.key.process_type.clone(), trouble);

@@ -6,7 +6,8 @@ use alloc::collections::BTreeSet;
 use host_types::cell::{FormationCondition, FormationSpec, OneOff, Task, TaskProgress, VolumeHome};
 use host_types::host::{Claim, EndedJob, Host, HostTimeouts};
 use host_types::job::JobStatus;
-use host_types::{AppId, HostId, JobId, ReleaseId, TaskName, VolumeName};
+use host_types::scheduling::{Assignment, Choice};
+use host_types::{AppId, HostId, JobId, ProcessType, ReleaseId, TaskName, VolumeName};
 use stdx::{Instant, Rng};
 
 use crate::cell::{Cell, Presence};
@@ -40,6 +41,10 @@ pub enum Change {
     ProgressGone { app: AppId, name: TaskName },
     Trouble(Box<FormationCondition>),
     TroubleGone { app: AppId, release: ReleaseId },
+    Assignment(Box<Assignment>),
+    AssignmentGone { app: AppId, process_type: ProcessType },
+    Choice { revision: u64, choice: Box<Choice> },
+    ChoiceGone { app: AppId, process_type: ProcessType },
 }
 
 /// The desired and observed state at one revision of the store.
@@ -162,6 +167,12 @@ impl View {
             Change::Task { .. } | Change::TaskGone { .. } | Change::Progress { .. } | Change::ProgressGone { .. } => {
                 self.apply_task(change);
             }
+            Change::Assignment(_)
+            | Change::AssignmentGone { .. }
+            | Change::Choice { .. }
+            | Change::ChoiceGone { .. } => {
+                self.apply_custom(change);
+            }
             Change::OneOffGone(id) => {
                 if let Some(request) = self.desired.drop_request(&id) {
                     self.scope.add_app(&request.template.spec.app);
@@ -200,6 +211,27 @@ impl View {
                 desired.put_progress(revision, *progress);
             }
             Change::ProgressGone { app, name } => desired.drop_progress(&app, &name),
+            _ => {}
+        }
+    }
+
+    fn apply_custom(&mut self, change: Change) {
+        let schedulers = &mut self.desired.schedulers;
+        match change {
+            Change::Assignment(assignment) => {
+                self.scope.add_app(&assignment.app);
+                self.scope.add_app(&assignment.scheduler);
+                schedulers.assign(*assignment);
+            }
+            Change::AssignmentGone { app, process_type } => {
+                self.scope.add_app(&app);
+                schedulers.hand_back(&app, &process_type);
+            }
+            Change::Choice { revision, choice } => {
+                self.scope.add_app(&choice.app);
+                schedulers.put_choice(revision, *choice);
+            }
+            Change::ChoiceGone { app, process_type } => schedulers.drop_choice(&app, &process_type),
             _ => {}
         }
     }

@@ -203,6 +203,7 @@ pub(crate) fn spec(app: &str, release: Option<&str>, process_type: &str, lifecyc
         files: Vec::new(),
         step: None,
         previous_layer: None,
+        is_scheduler: false,
         container: None,
         priority: 50,
         meta: BTreeMap::new(),

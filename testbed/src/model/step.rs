@@ -61,6 +61,8 @@ pub enum Step {
     SetSecret(Name),
     /// Connect a repository with a token in its URL, and disconnect it.
     Connect(Name),
+    /// Name a scheduler that never runs, and hand the app back.
+    HandBack(Name),
     /// Rename the first app.
     Rename(Name, Name),
     /// Delete an app.
@@ -255,7 +257,7 @@ impl Step {
             ],
             &[SetMark(app, mark), SetSecret(app), Toggle(app, rng.index(3))],
             &[Toggle(app, 3 + rng.index(2)), Toggle(app, 5 + rng.index(2)), ToggleDomain(app)],
-            &[Connect(app)],
+            &[Connect(app), HandBack(app)],
             &[Rename(app, other), Rename(other, third)],
             &[Create(other, mark), ToggleGuard(other, guard), Import(third, other, mark), Import(other, third, mark)],
             &[Delete(app), Undelete(app), Purge(app)],
@@ -295,6 +297,7 @@ impl Step {
             | AddRedis(app)
             | SetSecret(app)
             | Connect(app)
+            | HandBack(app)
             | Delete(app)
             | Undelete(app)
             | TogglePort(app)
@@ -445,6 +448,13 @@ impl Move {
             Connect(_) => ["repo connect http://SECRET@127.0.0.1:9/team/app.git", "repo disconnect"]
                 .map(|words| Action::Attempt(format!("{} --app {name}", words.replace("SECRET", SECRET))))
                 .into(),
+            HandBack(_) => vec![
+                global("create placer --no-remote"),
+                cli("process set web --scheduler placer"),
+                global("process hand-back --app placer"),
+                global("delete placer --yes"),
+                global("trash purge placer --yes"),
+            ],
             Rename(_, new) => vec![cli(&format!("rename {new}"))],
             Delete(_) => vec![global(&format!("delete {name} --yes"))],
             Undelete(_) => vec![global(&format!("undelete {name}"))],

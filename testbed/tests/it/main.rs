@@ -64,6 +64,7 @@ mod request_logs;
 mod restarts;
 mod rollouts;
 mod routes;
+mod schedulers;
 mod secrets;
 mod server;
 mod services;

@@ -206,7 +206,7 @@ const ROUTE_FLAGS: &str = "--sticky, --no-sticky, --leader, --no-leader, --disab
 
 /// The flags that choose how or where a change is made, or that need a second server, host or certificate.
 const OTHER_FLAGS: &str = "--app --cluster --config --json --help --queue --replace --no-wait --dry-run --primary --tag --tls-cert --tls-key \
-    --ocsp --no-certificate --yes --accept-worse";
+    --ocsp --no-certificate --yes --accept-worse --scheduler";
 
 /// A field of a process type, with a value for it.
 fn fields() -> [(&'static str, Value); 8] {

@@ -170,14 +170,15 @@ struct Walk<'a> {
 impl Walk<'_> {
     fn add(&mut self, object: &BackupObject) -> Result<(), ApiError> {
         // A released client takes an object of an unknown kind for damage.
-        let is_new = matches!(
-            object,
+        let format = match object {
             BackupObject::TrustedProxies(_)
-                | BackupObject::SignInHost(_)
-                | BackupObject::Traces { .. }
-                | BackupObject::Standby { .. }
-        );
-        if is_new && self.call.number("format")? < Some(types::host::VISITORS_FORMAT.into()) {
+            | BackupObject::SignInHost(_)
+            | BackupObject::Traces { .. }
+            | BackupObject::Standby { .. } => types::host::VISITORS_FORMAT,
+            BackupObject::Assignment(_) => types::host::PLACEMENT_FORMAT,
+            _ => 0,
+        };
+        if self.call.number("format")?.unwrap_or(0) < u64::from(format) {
             return Ok(());
         }
         (self.out)(object)
@@ -226,6 +227,11 @@ impl Walk<'_> {
         apps.iter().try_for_each(|app| self.history(app))?;
         self.connections(&apps, &existing)?;
         super::host_timeouts::backup(self.store, &apps)?.iter().try_for_each(|object| self.add(object))?;
+        for assignment in crate::changes::formations::schedulers::all(self.store)? {
+            if existing.contains(&assignment.app) {
+                self.add(&BackupObject::Assignment(assignment))?;
+            }
+        }
         for record in oldest_first(self.store, &REGISTRIES)? {
             if record.app.as_ref().is_none_or(|id| apps.iter().any(|app| app.id == *id)) {
                 self.add(&BackupObject::Registries(registries::opened(self.controller, record)?))?;

@@ -1,12 +1,12 @@
 //! Explains a job's placement, or why it is not running, from the records of schedulers and hosts.
 
-use api::cell::{CLAIMS, ENDED, STATUS};
+use api::cell::{CLAIMS, ENDED, STATUS, TROUBLE};
 use api::controller::{Decision, Job};
 use os::clock::WallTime;
 use rpc_server::serve::Call;
 use types::host::{Claim, EndedJob, History};
 use types::job::JobStatus;
-use types::{ApiError, JobId, ProcessType};
+use types::{ApiError, AppId, Fault, JobId, ProcessType};
 
 use crate::records::jobs;
 use crate::records::state::Controller;
@@ -30,6 +30,9 @@ pub(crate) fn why(controller: &Controller, call: &Call) -> Result<Vec<Decision>,
     let ended = ENDED.list(&controller.store, &[app.id.as_str()])?.0;
     let ended: Vec<EndedJob> = ended.into_iter().map(|row| row.value).collect();
     let mut told = Vec::new();
+    if let Some(job) = meant.first().filter(|_| meant.iter().all(|job| job.host_id.is_some())) {
+        told.extend(scheduler_is_down(controller, &app.id, &job.process_type)?);
+    }
     for job in meant {
         let Some(host) = &job.host_id else {
             told.push(waits(job));
@@ -58,6 +61,16 @@ pub(crate) fn why(controller: &Controller, call: &Call) -> Result<Vec<Decision>,
         chain(&ended, &job.history, &mut told);
     }
     Ok(told)
+}
+
+/// The note on a process type whose custom scheduler is down while none of its jobs waits.
+fn scheduler_is_down(controller: &Controller, app: &AppId, kind: &ProcessType) -> Result<Option<Decision>, ApiError> {
+    let troubles = TROUBLE.list(&controller.store, &[app.as_str()])?.0;
+    let mut schedulers = troubles.iter().filter_map(|row| row.value.processes.get(kind)?.scheduler.as_ref());
+    Ok(schedulers.find(|scheduler| scheduler.is_down).map(|scheduler| {
+        let text = format!("gets no new job, because its scheduler, the app {}, has no job that is up", scheduler.name);
+        Decision { at_ms: 0, job: kind.to_string(), what: Fault::SchedulerSilent.stamp(&text) }
+    }))
 }
 
 fn name(kind: &ProcessType, job: &JobId) -> String {

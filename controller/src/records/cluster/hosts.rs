@@ -7,7 +7,7 @@ use api::discovery::OBSERVERS;
 use api::paths::host_socket_of;
 use api::releases::CONTROLLER_FORMATS;
 use rpc::{CallError, Client};
-use types::host::VISITORS_FORMAT;
+use types::host::{PLACEMENT_FORMAT, VISITORS_FORMAT};
 use types::{ApiError, Fault, HostId};
 
 use crate::records::state::Controller;
@@ -69,6 +69,17 @@ pub(crate) fn need_visitors(controller: &Controller, feature: &str) -> Result<()
             Err(error.hint(
                 "finish the upgrade of the cluster first; a host that is gone for good needs `slipway host remove`",
             ))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Refuse `feature` until every host reads [`PLACEMENT_FORMAT`].
+pub(crate) fn need_placement(store: &store_client::StoreClient, feature: &str) -> Result<(), ApiError> {
+    match api::cell::HOSTS.list(store, &[])?.0.iter().find(|row| row.value.store_format < PLACEMENT_FORMAT) {
+        Some(row) => {
+            let error = Fault::VersionsDiffer.error(format!("host {} has a version without {feature}", row.id));
+            Err(error.hint("finish the upgrade of the cluster first"))
         }
         None => Ok(()),
     }

@@ -53,15 +53,18 @@ fn job(
     let uuid = uuid_of(&format!("{}/{}/{process_type}/{nth}", app.id, formation.release));
     let (state, reason) = match trouble {
         Some(trouble) if trouble.blocked > 0 => ("blocked", trouble.reason.clone()),
+        Some(ProcessCondition { scheduler: Some(scheduler), .. }) if nth < scheduler.waiting => {
+            ("pending", format!("waiting for its scheduler, the app {}, to choose a host", scheduler.name))
+        }
         Some(trouble) if trouble.host_fault().is_some() => {
             ("pending", format!("{}; tried {} times", trouble.reason, trouble.crashes))
         }
-        Some(trouble) => {
+        Some(trouble) if trouble.crashes > 0 => {
             let wait = trouble.backoff_ms.div_ceil(1000);
             let text = format!("exited {} times; restarts {wait} s after the last exit", trouble.crashes);
             ("pending", Fault::CrashLoop.stamp(&text))
         }
-        None => ("pending", "waiting for the scheduler".to_owned()),
+        _ => ("pending", "waiting for the scheduler".to_owned()),
     };
     let count = formation.processes.get(process_type).map_or(1, |count| (*count).max(1));
     let waits = trouble.filter(|trouble| trouble.blocked == 0 && trouble.crashed_ms > 0);

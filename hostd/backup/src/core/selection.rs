@@ -95,6 +95,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         }
         BackupObject::Formation(formation) => has(&formation.app),
         BackupObject::HostTimeouts { app, .. } => app.as_ref().is_some_and(has),
+        BackupObject::Assignment(assignment) => has(&assignment.app),
         BackupObject::AlertDestination(record) => record.app.as_ref().is_some_and(has),
         BackupObject::Connection(record, _) => has(&record.app),
         BackupObject::Registries(record) => record.app.as_ref().is_some_and(has),

@@ -9,6 +9,7 @@ use types::app::DeploymentStatus;
 use types::cell::{ProcessCondition, VolumeHome};
 use types::condition::Severity::{Critical, Warning};
 use types::condition::Subject;
+use types::scheduling::SchedulerCondition;
 use types::{AppId, Fault, ProcessType};
 
 use super::cluster::SCHEDULER;
@@ -103,12 +104,22 @@ fn scheduling(
         let code = Fault::stamped(&condition.reason).unwrap_or(Fault::NoCapacity);
         let evidence = format!("{process}: {} wait for a host; {}", condition.blocked, condition.reason);
         let found = Found::new(format!("blocked/{key}"), code, subject.clone(), Critical, &evidence);
-        let next = format!("{}; {why}", found.condition.next);
+        let next = match &condition.scheduler {
+            Some(scheduler) if code == Fault::SchedulerSilent => scheduler_advice(scheduler),
+            _ => format!("{}; {why}", found.condition.next),
+        };
         let found = found.next(next).effect_if(is_effect);
         match app {
             Some((id, _)) if code == Fault::VolumeElsewhere => add_volume_elsewhere(seen, id, found, report),
             _ => report.add(found),
         }
+    } else if let Some(scheduler) = condition.scheduler.as_ref().filter(|scheduler| scheduler.is_down) {
+        let evidence = format!(
+            "{process} gets no new job, because its scheduler, the app {}, has no job that is up",
+            scheduler.name
+        );
+        let found = Found::new(format!("blocked/{key}"), Fault::SchedulerSilent, subject.clone(), Warning, &evidence);
+        report.add(found.next(scheduler_advice(scheduler)).only_after(JOBS_MISSING_MS));
     }
     let id = format!("crash/{key}");
     if condition.backoff_ms == 0 || report.has(&id) {
@@ -125,6 +136,12 @@ fn scheduling(
         }
     };
     report.add(found.effect_if(is_effect));
+}
+
+fn scheduler_advice(SchedulerCondition { name, .. }: &SchedulerCondition) -> String {
+    format!(
+        "`slipway log --app {name}` shows what it does; `slipway process hand-back --app {name}` gives all of its jobs to the built-in scheduler"
+    )
 }
 
 /// The advice for jobs that fail for the disk of their host.

@@ -105,6 +105,8 @@ pub enum BackupObject {
         /// The timeouts.
         timeouts: types::host::HostTimeouts,
     },
+    /// The custom scheduler of a process type.
+    Assignment(types::scheduling::Assignment),
     /// A route.
     Route(Box<Route>),
     /// The certificate of a route, with its key.

@@ -77,6 +77,8 @@ pub struct ClaimEntry {
     pub dyno_number: Option<u32>,
     /// Whether a client has to attach before it starts.
     pub attached: bool,
+    /// Whether it has the socket for custom schedulers.
+    pub is_scheduler: bool,
     /// The stop order, if one was issued.
     pub stop: Option<StopOrder>,
     /// The lifecycle phase of a claim's job.
@@ -218,6 +220,7 @@ impl Claims {
             priority: spec.priority,
             dyno_number: spec.dyno_number(),
             attached: spec.stdio != Stdio::Log,
+            is_scheduler: spec.is_scheduler,
             stop: claim.stop,
             phase: Phase::Unseen,
             phase_since: Instant::START,

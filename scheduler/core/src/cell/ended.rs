@@ -88,8 +88,8 @@ impl Ended {
         }
     }
 
-    pub(super) fn contains(&self, app: &AppId, job: &JobId) -> bool {
-        self.apps.get(app).is_some_and(|records| records.keys().any(|(_, other)| other == job))
+    pub(super) fn ended_ms(&self, app: &AppId, job: &JobId) -> Option<u64> {
+        self.apps.get(app)?.keys().find(|(_, other)| other == job).map(|(ended_ms, _)| *ended_ms)
     }
 
     pub(super) fn crashes(&self, key: &GroupKey) -> Crashes {

@@ -10,6 +10,7 @@ use host_types::host::{Capacity, Claim, EndedJob, Host, HostState, HostTimeouts}
 use host_types::job::{
     Isolation, JobSpec, JobState, JobStatus, Lifecycle, NetworkMode, PlatformAccess, Resources, Stdio,
 };
+use host_types::scheduling::{Assignment, Choice};
 use host_types::{AppId, AppName, HostId, JobId, ProcessType, ReleaseId};
 use scheduler_core::cell::Presence;
 use scheduler_core::{Change, Guard, Outcome, Transaction, View, Write};
@@ -31,6 +32,8 @@ pub(crate) enum Value {
     Task(Task),
     Progress(TaskProgress),
     Trouble(FormationCondition),
+    Assignment(Assignment),
+    Choice(Choice),
     Leader,
 }
 
@@ -92,6 +95,9 @@ impl Store {
             Guard::Task { app, name, revision } => self.revision_of(&format!("task/{app}/{name}")) == *revision,
             Guard::Progress { app, name, revision } => self.revision_of(&format!("progress/{app}/{name}")) == *revision,
             Guard::Claim { host, job, revision } => self.revision_of(&format!("claim/{host}/{job}")) == *revision,
+            Guard::Choice { app, process_type, revision } => {
+                self.revision_of(&format!("choice/{app}/{process_type}")) == *revision
+            }
             Guard::NoClaim { host, job } => self.revision_of(&format!("claim/{host}/{job}")) == 0,
             Guard::Absent { host } => self.revision_of(&format!("presence/{host}")) == 0,
             Guard::Volume { volume, revision } => self.revision_of(&format!("volume/{volume}")) == *revision,
@@ -141,6 +147,7 @@ impl Store {
             Write::Trouble(trouble) => {
                 (format!("trouble/{}/{}", trouble.app, trouble.release), Some(Value::Trouble(*trouble)))
             }
+            Write::ChoiceGone { app, process_type } => (format!("choice/{app}/{process_type}"), None),
             Write::TroubleGone { app, release } => (format!("trouble/{app}/{release}"), None),
         }
     }
@@ -182,6 +189,8 @@ pub(crate) fn change(revision: u64, key: &str, value: Option<Value>) -> Option<C
         Some(Value::Task(task)) => Change::Task { revision, task: Box::new(task) },
         Some(Value::Progress(progress)) => Change::Progress { revision, progress: Box::new(progress) },
         Some(Value::Trouble(trouble)) => Change::Trouble(Box::new(trouble)),
+        Some(Value::Assignment(assignment)) => Change::Assignment(Box::new(assignment)),
+        Some(Value::Choice(choice)) => Change::Choice { revision, choice: Box::new(choice) },
         Some(Value::Leader) => return None,
         None => match parts[0] {
             "host" => Change::HostGone(host()),
@@ -196,6 +205,8 @@ pub(crate) fn change(revision: u64, key: &str, value: Option<Value>) -> Option<C
             "oneoff" => Change::OneOffGone(last_job()),
             "task" => Change::TaskGone { app: app(), name: parts[2].parse().unwrap() },
             "progress" => Change::ProgressGone { app: app(), name: parts[2].parse().unwrap() },
+            "assignment" => Change::AssignmentGone { app: app(), process_type: parts[2].parse().unwrap() },
+            "choice" => Change::ChoiceGone { app: app(), process_type: parts[2].parse().unwrap() },
             "trouble" => Change::TroubleGone { app: app(), release: parts[2].parse().unwrap() },
             _ => return None,
         },
@@ -254,6 +265,7 @@ pub(crate) fn spec(app: &str, release: Option<&str>, process_type: &str, lifecyc
         files: Vec::new(),
         step: None,
         previous_layer: None,
+        is_scheduler: false,
         container: None,
         priority: if lifecycle == Lifecycle::System { 0 } else { 50 },
         meta: BTreeMap::new(),
@@ -310,4 +322,13 @@ pub(crate) fn status(job: &JobId, state: JobState, started_ms: u64, ended_ms: u6
         paused: false,
         limits: Vec::new(),
     }
+}
+
+pub(crate) fn assignment(app: &str, process_type: &str, scheduler: &str) -> Value {
+    Value::Assignment(Assignment {
+        app: app.parse().unwrap(),
+        process_type: process_type.parse().unwrap(),
+        scheduler: scheduler.parse().unwrap(),
+        scheduler_name: scheduler.parse().unwrap(),
+    })
 }

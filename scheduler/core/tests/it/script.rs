@@ -9,11 +9,12 @@ use host_types::cell::{FormationSpec, OneOff, OneOffState, Overlap, Task};
 use host_types::container::{Container, Restart};
 use host_types::host::{Capacity, EndCause, HostState, HostTimeouts, StopOrder};
 use host_types::job::{DownReason, JobSpec, JobState, Lifecycle, NetworkMode, ServiceSpec, Stdio, VolumeMount};
+use host_types::scheduling::Placement;
 use host_types::{HostId, JobId};
-use scheduler_core::{Action, Execution, Mode, Stamp, View};
+use scheduler_core::{Action, Execution, Mode, Stamp, View, custom};
 use stdx::{Instant, Rng};
 
-use crate::model::{Store, Value, change, host, spec, status, task, view, want};
+use crate::model::{Store, Value, assignment, change, host, spec, status, task, view, want};
 
 const MIB: u64 = 1 << 20;
 
@@ -117,7 +118,8 @@ impl Story {
     fn trace(&mut self, action: &Action, why: &str) {
         let line = match action {
             Action::Place { spec, host, job, .. } => {
-                format!("place {} {} {} on {host}", self.name(job), spec.app, spec.process_type)
+                let socket = if spec.is_scheduler { " with the socket" } else { "" };
+                format!("place {} {} {} on {host}{socket}", self.name(job), spec.app, spec.process_type)
             }
             Action::Stop { job, order, .. } => format!("stop {} {order:?}", self.name(job)),
             Action::End { record, .. } => {
@@ -134,12 +136,17 @@ impl Story {
                 let record = record.as_ref().map_or(String::new(), |record| format!(", {}", record.reason));
                 format!("close {}{record}", id.uuid())
             }
+            Action::Answer { app, .. } => format!("answer the choice for {app}"),
             Action::Sweep { host, .. } => format!("sweep a status of {host}"),
             Action::Forget { app, .. } => format!("forget a record of {app}"),
             Action::Report(trouble) => {
                 let texts = trouble.processes.iter().map(|(process_type, trouble)| {
+                    let scheduler = trouble.scheduler.as_ref().map_or(String::new(), |scheduler| {
+                        let state = if scheduler.is_down { "down" } else { "up" };
+                        format!(", {} wait for {} ({state})", scheduler.waiting, scheduler.name)
+                    });
                     format!(
-                        "{process_type} {} blocked, {} crashes, back-off {} ms",
+                        "{process_type} {} blocked, {} crashes, back-off {} ms{scheduler}",
                         trouble.blocked, trouble.crashes, trouble.backoff_ms
                     )
                 });
@@ -229,6 +236,13 @@ impl Story {
                 }
                 self.fed = self.store.log.len();
             }
+            "assign" => {
+                let key = format!("assignment/{}/{}", words[1], words[2]);
+                self.store.put(&key, assignment(words[1], words[2], words[3]));
+            }
+            "hand-back" => self.store.delete(&format!("assignment/{}/{}", words[1], words[2])),
+            "choose" => self.choose(&words, &flag),
+            "sees" => self.sees(words[1]),
             "depose" => drop(self.store.put("leader", Value::Leader)),
             "jobs" => self.list(),
             other => panic!("no command {other}"),
@@ -275,6 +289,43 @@ impl Story {
             self.store.delete(&key);
         } else {
             self.store.put(&key, Value::HostTimeouts(timeouts));
+        }
+    }
+
+    /// `choose SCHEDULER APP/RELEASE/TYPE HOST [replaces=JOB] [revision=N]`: a custom scheduler's request.
+    fn choose<'a>(&mut self, words: &[&'a str], flag: &dyn Fn(&str) -> Option<&'a str>) {
+        self.feed();
+        let job = |name| self.names.iter().find(|(_, known)| *known == name).unwrap().0.clone();
+        let request = Placement {
+            process: words[2].into(),
+            host: words[3].parse().unwrap(),
+            replaces: flag("replaces").map(job),
+            revision: flag("revision").map(|text| text.parse().unwrap()),
+        };
+        let uuid = format!("{:08x}-0000-4000-8000-000000000000", self.store.revision);
+        match custom::admit(&self.view, &words[1].parse().unwrap(), &request, &uuid, self.now) {
+            Ok(choice) => {
+                self.store.put(&format!("choice/{}/{}", choice.app, choice.process_type), Value::Choice(choice));
+            }
+            Err(error) => writeln!(self.out, "{:?}: {}", error.code, error.message).unwrap(),
+        }
+    }
+
+    /// `sees SCHEDULER`: the processes in a custom scheduler's state.
+    fn sees(&mut self, scheduler: &str) {
+        self.feed();
+        match custom::state(&self.view, self.store.revision, &scheduler.parse().unwrap(), self.now) {
+            Err(error) => writeln!(self.out, "{:?}: {}", error.code, error.message).unwrap(),
+            Ok(state) => {
+                for process in state.processes {
+                    let mut jobs =
+                        Vec::from_iter(process.jobs.iter().map(|job| format!("{} {}", self.names[&job.id], job.state)));
+                    jobs.sort();
+                    let hosts = Vec::from_iter(process.hosts.iter().map(HostId::as_str));
+                    writeln!(self.out, "  {}: {} waiting, hosts {hosts:?}, jobs {jobs:?}", process.id, process.waiting)
+                        .unwrap();
+                }
+            }
         }
     }
 

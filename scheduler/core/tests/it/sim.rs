@@ -19,6 +19,8 @@ use testkit::{Faults, World};
 
 use crate::model::{Store, Value, change, host, spec, status, task, view, want};
 
+mod custom;
+
 const MIB: u64 = 1 << 20;
 const SCHEDULERS: usize = 3;
 
@@ -27,6 +29,7 @@ enum Tick {
     Scheduler(usize),
     Host(usize),
     Client,
+    Custom,
     Fault,
     Return(usize),
 }
@@ -72,6 +75,9 @@ struct Sim {
     avoided: u64,
     /// The revision from which the transaction that is being checked was planned.
     planned_at: u64,
+    /// Jobs that a custom scheduler placed, and those of them that were moves.
+    chosen: u64,
+    moved: u64,
 }
 
 type Checked = Result<(), String>;
@@ -110,6 +116,8 @@ impl Sim {
             timeouts_s,
             returned: 0,
             avoided: 0,
+            chosen: 0,
+            moved: 0,
             planned_at: 0,
             world,
             rng,
@@ -189,6 +197,10 @@ impl Sim {
                     self.client()?;
                 }
                 self.again(Tick::Client, 50, 2_000);
+            }
+            Tick::Custom => {
+                self.custom_step();
+                self.again(Tick::Custom, 10, 300);
             }
             Tick::Fault => {
                 if !self.calm {
@@ -583,7 +595,10 @@ impl Sim {
                     *runs += 1;
                     ensure!(*runs == 1, "{} was placed twice", claim.job);
                 }
-                Write::Claim(claim) => self.check_formation(claim)?,
+                Write::Claim(claim) => {
+                    self.check_formation(claim)?;
+                    self.check_chosen(claim, transaction)?;
+                }
                 Write::Stop { why, .. } => {
                     self.returned += u64::from(why.contains("stays on"));
                     self.avoided += u64::from(why.contains("cannot start jobs"));
@@ -622,9 +637,11 @@ impl Sim {
             let here = !want.template.omni || claim.host == placed.host;
             let leaving = matches!(self.store.keys.get(&format!("host/{}", claim.host)),
                 Some((_, Value::Host(host))) if host.state == HostState::Draining);
+            let leaving = leaving || (placed.spec.is_scheduler && !claim.spec.is_scheduler);
             // A job and its replacement coexist for a while if a host returns.
             let stands_in = |new: &Claim, old: &Claim| {
-                new.history.replaces.as_ref() == Some(&old.job) && new.history.placed.contains("is lost")
+                new.history.replaces.as_ref() == Some(&old.job)
+                    && (new.history.is_move || new.history.placed.contains("is lost"))
             };
             let mut others = self.store.claims().filter(|other| other.job != placed.job && claim.job != placed.job);
             same && standing
@@ -635,7 +652,7 @@ impl Sim {
         };
         let standing = self.store.claims().filter(counts).count();
         // One that is to take over from another comes first.
-        let spare = usize::from(placed.history.placed == Why::Rebalance.to_string());
+        let spare = usize::from(placed.history.is_move || placed.history.placed == Why::Rebalance.to_string());
         ensure!(standing <= want.count as usize + spare, "{key}: {standing} stand, {} are wanted", want.count);
         Ok(())
     }
@@ -662,7 +679,7 @@ impl Sim {
             .store
             .keys
             .iter()
-            .filter(|(key, _)| ["oneoff/", "trouble/"].iter().any(|of| key.starts_with(of)))
+            .filter(|(key, _)| ["oneoff/", "trouble/", "choice/"].iter().any(|of| key.starts_with(of)))
             .collect();
         ensure!(left.is_empty(), "left over: {left:#?}");
         for (key, (_, value)) in self.store.keys.range("task/".to_owned().."task0".to_owned()) {
