@@ -11,6 +11,7 @@ use crate::role;
 mod build;
 mod discover;
 pub(crate) mod doctor;
+mod etcd;
 mod host;
 mod init;
 pub(crate) mod invite;

@@ -2,7 +2,7 @@
 //!
 //! Keys and values are opaque bytes. Entry points: [`Replica::open`]; [`Replica::serve`] and [`Replica::serve_tcp`] for
 //! clients; [`Replica::inbox`] for requests without HTTP; and [`member::Member`] for callers that supply their own
-//! thread, clock and sockets, as the simulation does.
+//! thread, clock and sockets, as the simulation does. [`external`] serves the same API and permissions from an etcd cluster.
 //!
 //! ```text
 //! client sockets -> serve: HTTP, JSON --request--> Member: Raft -> WAL (one sync per batch) -> Store -> watchers
@@ -31,6 +31,7 @@
 mod access;
 mod bootstrap;
 pub mod disk;
+pub mod external;
 pub mod limits;
 pub mod member;
 mod metrics;

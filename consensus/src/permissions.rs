@@ -10,6 +10,7 @@ use store_client::wire::WatchCreate;
 
 use crate::member::ClientRequest;
 use crate::serve::key_range;
+use crate::serve::rpc::Call;
 
 /// The key prefixes that a client may read and write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -90,7 +91,21 @@ impl Permissions {
             && txn.success.iter().chain(&txn.failure).all(allowed)
     }
 
-    pub(crate) fn allow(&self, ask: &ClientRequest) -> bool {
+    /// Whether the client may make a call. A lease that it requests gets its tag.
+    pub(crate) fn admit(&self, call: &mut Call) -> bool {
+        match call {
+            Call::ClientRequest(ClientRequest::Write(Command::Grant { id, .. }), _) => {
+                *id = marked(*id, self.leases);
+                true
+            }
+            Call::ClientRequest(ask, _) => self.allow(ask),
+            Call::Watch(create) => self.allow_watch(create),
+            Call::Snapshot => false,
+            Call::Authenticate { .. } | Call::Nothing => true,
+        }
+    }
+
+    fn allow(&self, ask: &ClientRequest) -> bool {
         match ask {
             ClientRequest::Range(query, _) => self.may_read(&query.range),
             ClientRequest::ReadTxn(txn) | ClientRequest::Write(Command::Txn(txn)) => self.allow_txn(txn),
@@ -108,7 +123,7 @@ impl Permissions {
         }
     }
 
-    pub(crate) fn allow_watch(&self, create: &WatchCreate) -> bool {
+    fn allow_watch(&self, create: &WatchCreate) -> bool {
         self.may_read(&key_range(create.key.clone(), create.range_end.clone()))
     }
 }

@@ -6,9 +6,9 @@
 //! One difference from etcd, which has not affected any client: unary errors carry a Content-Length and no trailers.
 
 mod convert;
-mod http;
+pub(crate) mod http;
 mod reply;
-mod rpc;
+pub(crate) mod rpc;
 mod snapshot;
 mod watch;
 
@@ -18,7 +18,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_core::store::command::Command;
 use consensus_core::store::watch::{WatchReply, WatcherId};
 use mio::{Registry, Token};
 use slab::Slab;
@@ -32,7 +31,7 @@ use crate::access::Access;
 use crate::limits::{CLIENTS_MAX, WATCH_BACKLOG_BYTES};
 use crate::member::{ClientRequest, ClientResponse, Member, Refusal, ResponseHeader, Ticket};
 use crate::metrics::Metrics;
-use crate::permissions::{Permissions, marked};
+use crate::permissions::Permissions;
 use crate::stream::{Got, Stream};
 
 /// The etcd release whose API this implements. Clients choose paths by it.
@@ -44,8 +43,8 @@ const IDLE: Duration = Duration::from_secs(600);
 /// See [`State::Closing`].
 const DISCARD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-const JSON: &str = "application/json";
-const TEXT: &str = "text/plain; charset=utf-8";
+pub(crate) const JSON: &str = "application/json";
+pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 
 /// An error response of the etcd API.
 #[derive(Debug, PartialEq, Eq)]
@@ -69,8 +68,18 @@ impl Denial {
         Denial { code: 3, message: message.into() }
     }
 
+    pub(crate) fn forbidden() -> Denial {
+        Denial::new(7, "etcdserver: permission denied")
+    }
+
+    /// The body of a unary response.
+    pub(crate) fn into_json(self) -> Vec<u8> {
+        let failure = CallFailure { error: self.message.clone(), message: self.message, code: self.code };
+        serde_json::to_vec(&failure).unwrap_or_default()
+    }
+
     /// The HTTP status of the gRPC code, as grpc-gateway maps it.
-    fn status(&self) -> u16 {
+    pub(crate) fn status(&self) -> u16 {
         match self.code {
             3 | 11 => 400,
             16 => 401,
@@ -284,19 +293,8 @@ impl Clients {
             (_, Some(denial)) | (Some(Err(denial)), None) => return self.deny(key, denial, keeps),
             (Some(Ok(call)), None) => call,
         };
-        if let (Call::ClientRequest(ClientRequest::Write(Command::Grant { id, .. }), _), Some(permissions)) =
-            (&mut call, client.permissions)
-        {
-            *id = marked(*id, permissions.leases);
-        }
-        let is_allowed = client.permissions.is_none_or(|permissions| match &call {
-            Call::ClientRequest(ask, _) => permissions.allow(ask),
-            Call::Watch(create) => permissions.allow_watch(create),
-            Call::Snapshot => false,
-            Call::Authenticate { .. } | Call::Nothing => true,
-        });
-        if !is_allowed {
-            return self.deny(key, Denial::new(7, "etcdserver: permission denied"), keeps);
+        if client.permissions.is_some_and(|permissions| !permissions.admit(&mut call)) {
+            return self.deny(key, Denial::forbidden(), keeps);
         }
         match call {
             Call::ClientRequest(ask, form) => {
@@ -421,9 +419,7 @@ impl Clients {
         let status = denial.status();
         // A restarted member answers on a new connection.
         let keeps = keeps && denial != Denial::from(Refusal::Stopped);
-        let failure = CallFailure { error: denial.message.clone(), message: denial.message, code: denial.code };
-        let body = serde_json::to_vec(&failure).unwrap_or_default();
-        self.reply(key, status, JSON, &body, keeps);
+        self.reply(key, status, JSON, &denial.into_json(), keeps);
     }
 
     /// Send the content of `out`.

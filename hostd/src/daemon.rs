@@ -73,13 +73,12 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     let data_dir = config.data_dir.clone();
     let claim_of = Box::new(move |pid| containerd_lite::Peer::claim(&data_dir, pid));
     let placement = scheduler::custom::serve(claim_of, &config.run_dir, &store, &shutdown)?;
+    if removal::is_removed_from_etcd(config, &store.clone().retry_timeout(std::time::Duration::ZERO)) {
+        return leave(config, &network);
+    }
     let agent = match Agent::start(agent_options(config, version, &network, &store, &shutdown)?) {
         Err(AgentError::Enter { source, .. }) if source.is_removed() || removal::check(config).is_err() => {
-            // Jobs may have outlived the last daemon, and no agent will adopt them.
-            removal::note(config);
-            let _ = containerd_lite::sweep(&config.data_dir, &config.instance)?;
-            network.teardown()?;
-            return removal::check(config);
+            return leave(config, &network);
         }
         started => started.context("start the host agent")?,
     };
@@ -179,6 +178,15 @@ fn accept_hosts(
     ca::start(config, agent, store, shutdown)?;
     admission::serve(config, store, shutdown)?;
     gateway::open(config, port, members, store, shutdown)
+}
+
+/// End a daemon that finds at its start that its host was removed.
+fn leave(config: &Config, network: &Network) -> Result<()> {
+    // Jobs may have outlived the last daemon, and no agent will adopt them.
+    removal::note(config);
+    let _ = containerd_lite::sweep(&config.data_dir, &config.instance)?;
+    network.teardown()?;
+    removal::check(config)
 }
 
 /// Tracks the other hosts, checks that jobs reach them, and watches for the removal of this host.

@@ -31,14 +31,13 @@ mod operator;
 mod permissions;
 pub mod restart;
 mod sinks;
-pub mod store;
+mod store;
 mod systemd;
 mod table_watch;
 pub mod tls;
 mod trash;
 pub mod upgrade;
 
-pub use self::core::admission::EXTERNAL_STORE;
 pub use daemon::{LOG_FILE, log_file, run};
 pub use entry::public_addresses;
 pub use heap::trim_heap;

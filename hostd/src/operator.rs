@@ -11,7 +11,6 @@ use store_client::StoreClient;
 use types::{ApiError, Code, Fault};
 
 use crate::config::Config;
-use crate::core::admission::EXTERNAL_STORE;
 use crate::membership::{drain, invitations};
 
 const INVITATION_MINUTES: u64 = 60;
@@ -42,9 +41,6 @@ fn api_error(error: anyhow::Error) -> ApiError {
 }
 
 fn invite(config: &Config, store: &StoreClient) -> Result<Invitation, ApiError> {
-    if config.store.is_some() {
-        return Err(Fault::Validation.error(EXTERNAL_STORE));
-    }
     if config.port.is_none() {
         let error = ApiError::new(Code::Conflict, "this host is standalone: it has no port for other hosts yet");
         return Err(error.hint("run `slipway invite` on it once, which opens the port"));

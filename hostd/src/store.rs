@@ -3,11 +3,11 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
+use consensus::external::Etcd;
 use consensus::{PeerAuthorizer, Replica};
 use os::signal::Shutdown;
 use os::socket::SocketName;
-use rpc::remote::Remote;
 use rpc_server::gateway::Caller;
 
 use crate::config::Config;
@@ -16,9 +16,6 @@ use crate::membership::recovery::files;
 use crate::membership::removal;
 use crate::permissions;
 use crate::tls::ca;
-
-/// URL prefix of an external store.
-const ETCD: &str = "etcd+";
 
 #[derive(Debug)]
 enum Kind {
@@ -33,21 +30,13 @@ pub(crate) struct Store {
     socket: SocketName,
 }
 
-/// The addresses in `etcd+http://HOST:PORT,...` or `etcd+https://HOST:PORT,...?cert=FILE&key=FILE&ca=FILE`.
-pub fn addresses(url: &str) -> Result<Remote> {
-    let Some(addresses) = url.strip_prefix(ETCD) else {
-        bail!("store {url:?} is not valid: write it as {ETCD}http://HOST:PORT,HOST:PORT");
-    };
-    Ok(Remote::parse(addresses)?)
-}
-
 impl Store {
     /// Serves the store on `socket`.
     pub(crate) fn start(config: &Config, members: &Members, socket: &Path) -> Result<Store> {
         if let Some(url) = &config.store {
-            let (remote, until) = (addresses(url)?, Shutdown::new());
-            let name = rpc_server::store_relay::relay(socket, &remote, &until).context("relay the store's socket")?;
-            log::info!(addresses:% = remote.addresses(); "using an external store");
+            let (etcd, until) = (Etcd::parse(url)?, Shutdown::new());
+            let name = etcd.serve(socket, permissions::of_store(config), &until).context("serve the store")?;
+            log::info!(addresses:% = etcd.remote().addresses(), prefix = etcd.prefix(); "using an external store");
             return Ok(Store { kind: Kind::External(until), socket: name });
         }
         let dir = files::store(config);

@@ -18,7 +18,7 @@ use types::Fault;
 use types::encryption::EncryptionState;
 
 use self::restore::Restore;
-use crate::commands::preflight;
+use crate::commands::{etcd, preflight};
 use crate::host_config::HostConfig as _;
 
 mod restore;
@@ -91,11 +91,11 @@ pub(crate) struct Init {
     /// Encrypt job traffic between the hosts of a new cluster [default: on, if the kernel has WireGuard]
     #[arg(long, value_enum, value_name = "on|off", hide_possible_values = true)]
     encryption: Option<Encryption>,
-    /// Use an external etcd cluster instead of the built-in store, e.g. etcd+http://10.0.0.1:2379,10.0.0.2:2379
+    /// Use an external etcd cluster instead of the built-in store, e.g. etcd+http://10.0.0.1:2379,10.0.0.2:2379?prefix=/prod
     #[arg(long, value_name = "URL")]
     store: Option<String>,
     /// Recreate a cluster from its scheduled backups in this bucket or directory, and start it
-    #[arg(id = "from", long = "restore", value_name = "URL", conflicts_with_all = ["acme", "store"])]
+    #[arg(id = "from", long = "restore", value_name = "URL", conflicts_with = "acme")]
     restore: Option<String>,
     #[command(flatten)]
     restore_options: RestoreOptions,
@@ -109,7 +109,7 @@ enum Encryption {
 
 pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
     if let Some(url) = &args.store {
-        let _ = hostd::store::addresses(url)?;
+        let _ = etcd::parse(url)?;
     }
     let file = context.config_file();
     let existing = config::read(&file)?;
@@ -122,6 +122,7 @@ pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
     // `domain set` changes it in the store, and not in the configuration.
     let current_domain =
         if fresh { None } else { context.front().ok().map(|front| front.domain).or(existing.domain.clone()) };
+    let earlier_store = existing.store.clone();
     let mut raw = merge(args, existing, current_domain.as_deref())?;
     if let Some(restore) = restore.as_ref().filter(|_| fresh) {
         restore.fill(&mut raw);
@@ -134,6 +135,18 @@ pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
         raw.https_port = containerd_lite::ports::holder(HTTPS_PORT).is_none().then_some(HTTPS_PORT);
     }
     let checked = raw.clone().check(&file)?;
+    match &args.store {
+        Some(url) if fresh => {
+            etcd::check_new(url, if args.skip_checks { etcd::Limits::Reported } else { etcd::Limits::Enforced })?;
+        }
+        Some(url) if args.store != earlier_store => {
+            if !args.skip_checks {
+                etcd::check_changed(&checked, earlier_store.as_deref().unwrap_or_default(), url)?;
+            }
+            term::note("a running host uses the new --store after `slipway host restart`");
+        }
+        _ => {}
+    }
     let acme = acme_settings(args, &checked, fresh)?;
     let encryption = choose_encryption(args, restore.as_ref(), fresh)?;
     crate::commands::host::check_ports(&checked)?;
@@ -192,9 +205,20 @@ fn merge(args: &Init, existing: Raw, current_domain: Option<&str>) -> Result<Raw
         address: args.address.or(existing.address),
         public_addresses: given_or(&args.public_addresses, existing.public_addresses),
         port: args.port.or(existing.port),
-        store: choose("store", args.store.clone(), existing.store, fresh)?,
+        store: choose_store(args.store.clone(), existing.store, fresh)?,
         no_dashboard: args.no_dashboard || existing.no_dashboard,
     })
+}
+
+/// The URL of an external store can change, but a cluster cannot move to one.
+fn choose_store(requested: Option<String>, existing: Option<String>, fresh: bool) -> Result<Option<String>> {
+    if !fresh && requested.is_some() && existing.is_none() {
+        let error = Fault::SettingIsFixed.error("this cluster has its state in the built-in store");
+        return Err(error
+            .hint("to move it to etcd, restore a backup into a new cluster: `slipway init --store URL --restore URL`")
+            .into());
+    }
+    Ok(requested.or(existing))
 }
 
 /// Checks the machine of a new cluster. Returns the subnet for its jobs.

@@ -3,16 +3,15 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use api::trust::{AUTHORITY_ID, OUTSIDE, TOKENS};
 use clap::{Args, Subcommand};
 use cli::Context;
 use cli::support::term::{self, Format};
-use hostd::EXTERNAL_STORE;
 use hostd::config::{self, Config, PORT, Raw};
 use store_client::StoreClient;
 use trust::Token;
-use types::{ApiError, Fault};
+use types::ApiError;
 
 use crate::host_config::HostConfig as _;
 
@@ -42,7 +41,8 @@ fn open(context: &Context, config: &Config) -> Result<Config> {
     let opened = raw.clone().check(&config.file)?;
     crate::commands::host::check_cluster_ports(&opened)?;
     config::write(&config.file, &raw)?;
-    term::note(&format!("opening ports {PORT} and {} to the network; jobs keep running", PORT + 1));
+    let ports = if config.store.is_some() { format!("port {PORT}") } else { format!("ports {PORT} and {}", PORT + 1) };
+    term::note(&format!("opening {ports} to the network; jobs keep running"));
     crate::commands::host::restart(&opened)?;
     context.host_config()
 }
@@ -58,9 +58,6 @@ pub(crate) fn opened(context: &Context) -> Result<Config> {
 
 pub(crate) fn invite(context: &Context, args: Invite) -> Result<()> {
     let mut config = context.host_config()?;
-    if config.store.is_some() {
-        bail!(Fault::Validation.error(EXTERNAL_STORE));
-    }
     if args.verb.is_none() {
         config = opened(context)?;
     }

@@ -17,7 +17,7 @@ use rpc::tls::Connector;
 use trust::{Secret, Token};
 use types::{Fault, HostId};
 
-use crate::commands::preflight;
+use crate::commands::{etcd, preflight};
 use crate::host_config::HostConfig as _;
 
 #[derive(Debug, Args)]
@@ -52,6 +52,9 @@ pub(crate) struct Join {
     /// Name of the bridge, nftables table and cgroup, for several hosts on one machine [default: slipway]
     #[arg(long, value_name = "NAME")]
     instance: Option<String>,
+    /// This host's own URL of the cluster's external etcd [default: that of the inviting host, with copies of its files]
+    #[arg(long, value_name = "URL")]
+    store: Option<String>,
     /// Continue even if the machine fails a preflight check
     #[arg(long)]
     skip_checks: bool,
@@ -92,6 +95,9 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
     crate::commands::host::check_ports(&planned)?;
     // Fail on an unusable directory before the token is spent.
     let _ = datadir::is_ours(&planned)?;
+    if let Some(url) = &args.store {
+        etcd::check_used(url)?;
+    }
     let key = Secret::new()?;
     let request = JoinRequest {
         token: token.to_string(),
@@ -103,6 +109,8 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
         routes: routes.iter().map(|route| route.destination.to_string()).collect(),
         wireguard: Some(net::has_wireguard()),
         architecture: Some(types::artifact::ARCHITECTURE.to_owned()),
+        takes_etcd: true,
+        names_etcd: args.store.is_some(),
     };
     let reply = request_join(&address, &token, &request)?;
     let hosts = reply.hosts.len();
@@ -120,8 +128,20 @@ pub(crate) fn join(context: &Context, args: Join) -> Result<()> {
     hostd::keyring::begin(&joined, &reply.ring)?;
     hostd::members::begin(&joined, reply.hosts)?;
     hostd::encryption::begin(&joined, reply.encryption)?;
-    consensus::invite(&joined.data_dir.join("store"), &reply.members)?;
+    let store = match (args.store, &reply.store) {
+        (Some(own), _) => Some(own),
+        (None, Some(url)) => Some(etcd::copy_files(url, &reply.store_files, &joined.data_dir)?),
+        (None, None) => None,
+    };
+    if store.is_none() {
+        consensus::invite(&joined.data_dir.join("store"), &reply.members)?;
+    }
+    let raw = Raw { store, ..raw };
+    let joined = raw.clone().check(&file)?;
     config::write(&file, &raw)?;
+    if let Some(url) = &joined.store {
+        etcd::check_joined(&joined, url)?;
+    }
     if context.format == Format::Json {
         term::json(&raw)?;
     } else {

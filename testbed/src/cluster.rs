@@ -48,8 +48,8 @@ pub struct Options {
     pub layers: Option<&'static [&'static str]>,
     /// Whether those are real directories, which it can send to other hosts, and not links into the cache.
     pub has_real_layers: bool,
-    /// Its store is a cluster of etcd. `TESTBED_STORE=etcd` in the environment says so for all.
-    pub on_etcd: bool,
+    /// The etcd that is its store. With `TESTBED_STORE=etcd` in the environment, every new cluster gets one.
+    pub etcd: Option<Arc<Etcd>>,
     /// Whether other hosts may come in.
     pub is_open: bool,
     /// Turn off the encryption between hosts, which `init` turns on where the kernel has WireGuard.
@@ -93,8 +93,6 @@ pub struct Cluster {
     disk: Option<Device>,
     daemon: Option<Child>,
     janitor: Child,
-    /// Its store, if that is elsewhere.
-    pub etcd: Option<Etcd>,
     purged: bool,
 }
 
@@ -127,8 +125,8 @@ impl Cluster {
         std::fs::create_dir_all(dir.path().join("data")).unwrap();
         let mount = if options.has_reflinks { Device::xfs } else { Device::new };
         let disk = options.disk_bytes.map(|bytes| mount(&dir.path().join("data"), bytes));
-        let (first, daemon, etcd) = (None, None, None);
-        let mut cluster = Cluster { net, dir, instance, options, first, disk, daemon, janitor, etcd, purged: false };
+        let (first, daemon) = (None, None);
+        let mut cluster = Cluster { net, dir, instance, options, first, disk, daemon, janitor, purged: false };
         cluster.power_on();
         if cluster.options.earlier_release.is_some() {
             // The first release cannot start jobs below shared mounts.
@@ -137,6 +135,9 @@ impl Cluster {
         if gateway::outer_resolvers().iter().all(Ipv4Addr::is_loopback) {
             // A local stub such as systemd-resolved's does not exist in the host's namespace.
             cluster.set_resolv_conf(&format!("nameserver {}\n", gateway::RESOLVER));
+        }
+        if Etcd::is_default() && cluster.options.etcd.is_none() && cluster.options.joins.is_none() {
+            cluster.options.etcd = Some(Etcd::start(&[]));
         }
         if cluster.options.is_blank {
             return cluster;
@@ -161,14 +162,17 @@ impl Cluster {
         if cluster.options.without_encryption {
             args.extend(["--encryption", "off"]);
         }
-        let url = Etcd::url(cluster.dir.path());
-        if cluster.options.on_etcd || std::env::var("TESTBED_STORE").is_ok_and(|store| store == "etcd") {
-            cluster.etcd = Some(Etcd::start(&cluster.net, cluster.dir.path()));
-            args.extend(["--store", &url]);
-        }
+        let url = cluster.etcd().map(|etcd| etcd.url(&name));
+        args.extend(url.iter().flat_map(|url| ["--store", url]));
         let _ = cluster.slipway(&args).ok();
         cluster.load_stack();
         cluster
+    }
+
+    /// Its store, if that is external.
+    #[must_use]
+    pub fn etcd(&self) -> Option<&Arc<Etcd>> {
+        self.options.etcd.as_ref()
     }
 
     /// A path in the cluster's folder.

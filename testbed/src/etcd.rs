@@ -1,85 +1,141 @@
-//! Three password-protected etcd members in a cluster's network, for a platform with an external store.
+//! Three password-protected etcd members at the gateway, for clusters with an external store. No host's fault affects them.
 
 use std::fs::File;
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::net::Net;
+use testkit::TempDir;
+
+use crate::gateway::Gateway;
 use crate::shell;
 
 const MEMBERS: usize = 3;
 
-/// Name and password of who may do everything.
+/// The name and password of the user who may do everything.
 const LOGIN: (&str, &str) = ("root", "let me in");
 
-/// They run beside the cluster's host: its power cuts are not theirs.
+/// The client port of the next cluster. Its members talk to one another on the port above.
+static PORT: AtomicU16 = AtomicU16::new(2379);
+
+/// A running etcd cluster.
 #[derive(Debug)]
 pub struct Etcd {
-    members: Vec<Option<Child>>,
+    members: Mutex<Vec<Option<Child>>>,
+    port: u16,
+    flags: Vec<String>,
+    dir: TempDir,
+    gateway: Arc<Gateway>,
 }
 
-fn client(at: usize) -> String {
-    format!("127.0.0.{}:2379", at + 2)
+fn address(member: usize) -> String {
+    format!("198.19.253.{}", member + 1)
 }
 
 impl Etcd {
-    /// Start them, with their data below `dir`.
+    /// Whether every new cluster gets one.
+    #[must_use]
+    pub fn is_default() -> bool {
+        std::env::var("TESTBED_STORE").is_ok_and(|store| store == "etcd")
+    }
+
+    /// Start one, with these further flags.
     ///
     /// # Panics
-    /// If etcd is not there.
+    /// If etcd is not installed.
     #[must_use]
-    pub fn start(net: &Net, dir: &Path) -> Etcd {
-        let peer = |at: usize| format!("http://127.0.0.{}:2380", at + 2);
-        let all: Vec<String> = (0..MEMBERS).map(|at| format!("e{at}={}", peer(at))).collect();
-        let start = |at: usize| {
-            let (client, peer) = (format!("http://{}", client(at)), peer(at));
-            let log = File::create(dir.join(format!("etcd{at}.log"))).unwrap();
-            let mut command = Command::new("nsenter");
-            command.arg(format!("--net=/run/netns/{}", net.name)).args(["--", "etcd", "--logger", "zap"]);
-            command.args(["--log-level", "warn", "--name", &format!("e{at}"), "--initial-cluster", &all.join(",")]);
-            command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-            command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-            command.arg("--data-dir").arg(dir.join(format!("etcd{at}")));
-            command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
-            Some(command.spawn().unwrap())
-        };
-        let etcd = Etcd { members: (0..MEMBERS).map(start).collect() };
+    pub fn start(flags: &[&str]) -> Arc<Etcd> {
+        let (port, flags) = (PORT.fetch_add(2, Ordering::Relaxed), flags.iter().map(ToString::to_string).collect());
+        let members = Mutex::new((0..MEMBERS).map(|_| None).collect());
+        let etcd = Etcd { members, port, flags, dir: TempDir::new("etcd"), gateway: Gateway::shared() };
+        for member in 0..MEMBERS {
+            let _ = etcd.gateway.ip(&["addr", "replace", &address(member), "dev", "lo"]).ok();
+        }
+        let _ = etcd.gateway.ip(&["link", "set", "lo", "up"]).ok();
+        (0..MEMBERS).for_each(|member| etcd.boot(member));
         let (name, password) = LOGIN;
-        let control = |args: &[&str]| shell::run(Etcd::control(net).args(args)).code == 0;
-        testkit::wait_until("etcd", Duration::from_secs(30), || control(&["endpoint", "health"]).then_some(()));
+        let control = |args: &[&str]| shell::run(etcd.anonymous().args(args)).code == 0;
+        testkit::wait_until("etcd", Duration::from_secs(60), || control(&["endpoint", "health"]).then_some(()));
         assert!(control(&["user", "add", &format!("{name}:{password}")]) && control(&["auth", "enable"]));
-        std::fs::write(dir.join("login"), format!("{name} {password}\n")).unwrap();
-        etcd
+        std::fs::write(etcd.dir.path().join("login"), format!("{name} {password}\n")).unwrap();
+        Arc::new(etcd)
     }
 
-    /// The addresses of all.
-    #[must_use]
-    pub fn places() -> String {
-        (0..MEMBERS).map(client).collect::<Vec<_>>().join(",")
+    /// Start a member that is not running.
+    ///
+    /// # Panics
+    /// If it cannot be started.
+    pub fn boot(&self, member: usize) {
+        let peer = |member: usize| format!("http://{}:{}", address(member), self.port + 1);
+        let all = Vec::from_iter((0..MEMBERS).map(|member| format!("e{member}={}", peer(member))));
+        let (client, peer) = (format!("http://{}", self.client(member)), peer(member));
+        let log =
+            File::options().create(true).append(true).open(self.dir.path().join(format!("e{member}.log"))).unwrap();
+        let mut command = self.gateway.command("etcd");
+        // The lowest cost of a password's hash saves CPU time.
+        command.args(["--logger", "zap", "--log-level", "warn", "--bcrypt-cost", "4"]);
+        command.args(["--name", &format!("e{member}"), "--initial-cluster", &all.join(",")]);
+        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+        command.arg("--data-dir").arg(self.dir.path().join(format!("e{member}"))).args(&self.flags);
+        command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        self.members.lock().unwrap()[member] = Some(command.spawn().unwrap());
     }
 
-    /// What the platform is told.
+    /// The address of a member for clients.
     #[must_use]
-    pub fn url(dir: &Path) -> String {
-        format!("etcd+http://{}?login={}", Etcd::places(), dir.join("login").display())
+    pub fn client(&self, member: usize) -> String {
+        format!("{}:{}", address(member), self.port)
     }
 
-    /// etcd's own client, beside them.
+    fn clients(&self) -> String {
+        Vec::from_iter((0..MEMBERS).map(|member| self.client(member))).join(",")
+    }
+
+    /// The value of `--store` for a cluster whose keys begin with `/NAME/`.
     #[must_use]
-    pub fn control(net: &Net) -> Command {
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net=/run/netns/{}", net.name)).args(["--", "etcdctl", "--endpoints", &Etcd::places()]);
-        command.env("ETCDCTL_API", "3");
+    pub fn url(&self, name: &str) -> String {
+        format!("etcd+http://{}?login={}&prefix=/{name}", self.clients(), self.dir.path().join("login").display())
+    }
+
+    fn anonymous(&self) -> Command {
+        let mut command = self.gateway.command("etcdctl");
+        command.args(["--endpoints", &self.clients()]).env("ETCDCTL_API", "3");
         command
     }
 
-    /// kill -9 of one member.
+    /// Run etcd's own client.
+    #[must_use]
+    pub fn control(&self, args: &[&str]) -> shell::Output {
+        shell::run(self.anonymous().args(["--user", &format!("{}:{}", LOGIN.0, LOGIN.1)]).args(args))
+    }
+
+    /// The member that leads, once all agree on one.
+    #[must_use]
+    pub fn leader(&self) -> usize {
+        testkit::wait_until("a leader of etcd", Duration::from_secs(60), || {
+            let all = self.control(&["endpoint", "status"]);
+            let line = all.stdout.lines().find(|line| line.split(", ").nth(4) == Some("true") && all.code == 0)?;
+            (0..MEMBERS).find(|member| line.starts_with(&self.client(*member)))
+        })
+    }
+
+    /// Send a signal to a member. After `STOP` it accepts connections and answers nothing.
     ///
     /// # Panics
-    /// Never: a process of ours can be killed.
-    pub fn kill(&mut self, at: usize) {
-        if let Some(mut child) = self.members[at].take() {
+    /// If it is not running.
+    pub fn signal(&self, member: usize, signal: &str) {
+        let pid = self.members.lock().unwrap()[member].as_ref().expect("the member runs").id();
+        let _ = shell::sh("kill", &[&format!("-{signal}"), &pid.to_string()]).ok();
+    }
+
+    /// End a member with SIGKILL.
+    ///
+    /// # Panics
+    /// If the process cannot be awaited.
+    pub fn kill(&self, member: usize) {
+        if let Some(mut child) = self.members.lock().unwrap()[member].take() {
             child.kill().unwrap();
             let _ = child.wait().unwrap();
         }
@@ -88,6 +144,6 @@ impl Etcd {
 
 impl Drop for Etcd {
     fn drop(&mut self) {
-        (0..MEMBERS).for_each(|at| self.kill(at));
+        (0..MEMBERS).for_each(|member| self.kill(member));
     }
 }

@@ -102,7 +102,9 @@ impl Hosts {
 
     /// Let one more host in, and start it.
     fn join(&self, options: Options) -> Cluster {
-        let mut host = Cluster::make(Options { joins: Some(self.token()), ..options });
+        // It runs for as long as one of its hosts exists.
+        let etcd = self.hosts.iter().find_map(Cluster::etcd).cloned();
+        let mut host = Cluster::make(Options { joins: Some(self.token()), etcd, ..options });
         host.boot();
         host
     }

@@ -74,7 +74,6 @@ pub(crate) const WITHIN: &[(&str, &str)] = &[
     ("api", "rpc"),
     ("api", "store-client"),
     ("rpc-server", "rpc"),
-    ("rpc-server", "store-client"),
     ("rpc-server", "host-api"),
     ("outbound", "rpc"),
     ("compose", "image"),

@@ -47,8 +47,7 @@ pub fn invalid(text: impl Into<String>) -> ApiError {
 
 /// The error for a store without a leader.
 pub fn no_quorum(store: &StoreStatus) -> ApiError {
-    let needed = store.voters.len() / 2 + 1;
-    Fault::StoreNoQuorum.error(format!("the store has no quorum: it needs {needed} of {}", store.voters.join(", ")))
+    store.no_quorum()
 }
 
 /// The failure as the catalogue knows it, if it does.

@@ -55,7 +55,7 @@ pub(crate) enum Form {
 }
 
 /// Parse a request body. An empty one counts as `{}`.
-pub(super) fn parse<Q: DeserializeOwned>(bytes: &[u8]) -> Result<Q, Denial> {
+pub(crate) fn parse<Q: DeserializeOwned>(bytes: &[u8]) -> Result<Q, Denial> {
     let bytes = if bytes.iter().all(u8::is_ascii_whitespace) { b"{}" } else { bytes };
     serde_json::from_slice(bytes).map_err(|error| {
         if error.is_eof() {

@@ -12,10 +12,6 @@ use types::{ApiError, Code, Fault, HostId};
 
 use super::subnet::{SUBNETS_MAX, Subnet};
 
-/// The error text for inviting or joining where the store is external.
-pub const EXTERNAL_STORE: &str =
-    "this host uses an external store: other hosts can join only a cluster that uses the built-in store";
-
 /// The settings of the admitting host that constrain a join.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
@@ -76,13 +72,9 @@ impl Admission {
 }
 
 impl Policy {
-    /// Parses the request's token, if this cluster accepts joins at all.
-    pub(crate) fn token(&self, request: &JoinRequest) -> Result<Token, ApiError> {
-        let token = request.token.parse().map_err(|error| ApiError::invalid("token", &format!("{error}")))?;
-        if self.has_external_store {
-            return Err(ApiError::new(Code::Conflict, EXTERNAL_STORE.to_owned()));
-        }
-        Ok(token)
+    /// Parses the request's token.
+    pub(crate) fn token(request: &JoinRequest) -> Result<Token, ApiError> {
+        request.token.parse().map_err(|error| ApiError::invalid("token", &format!("{error}")))
     }
 
     /// Checks the token against `stored`, the row of its name, and then the host's settings. The order matters: a client without a
@@ -117,6 +109,13 @@ impl Policy {
         if !request.opens_seals {
             let text = "this host has an older version, which cannot read the config variables of apps";
             return Err(ApiError::new(Code::Validation, text).hint("install the version that the cluster runs"));
+        }
+        if self.has_external_store && !request.takes_etcd {
+            let text = "this cluster uses an external etcd, which this machine's older version cannot join";
+            return Err(Fault::VersionsDiffer.error(text).hint("install the version that the cluster runs"));
+        }
+        if !self.has_external_store && request.names_etcd {
+            return Err(Fault::Validation.error("this cluster uses the built-in store").hint("join without --store"));
         }
         if self.needs_wireguard && request.wireguard != Some(true) {
             let text = "this cluster encrypts job traffic between hosts";

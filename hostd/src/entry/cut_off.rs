@@ -37,6 +37,25 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The hosts that are asked in one round, and the addresses of the domain.
 const ASKED_MAX: usize = 8;
 
+/// The interval at which a host with an external store notes the other hosts.
+const READ_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The hosts and the cluster's domain, as they were last read.
+#[derive(Default)]
+struct Known {
+    entry: Option<(EntryStatus, String)>,
+    read_at: Option<stdx::Instant>,
+}
+
+impl Known {
+    fn refresh(&mut self, config: &Config, store: &StoreClient) {
+        if let (Ok(status), Ok(domain)) = (EntryStatus::read(store), chosen_domain(store)) {
+            self.entry = Some((status, domain.unwrap_or_else(|| config.domain.clone())));
+            self.read_at = Some(os::clock::now());
+        }
+    }
+}
+
 /// Follow this host's connection until `shutdown`.
 pub(super) fn follow(config: &Config, store: &StoreClient, answers: &Arc<Answers>, shutdown: &Shutdown) -> Result<()> {
     let (config, store, answers, shutdown) =
@@ -45,14 +64,24 @@ pub(super) fn follow(config: &Config, store: &StoreClient, answers: &Arc<Answers
         let mut connection = Connection::Joined;
         // An earlier daemon may have withdrawn the routers.
         let mut are_routers_withdrawn = true;
+        let mut known = Known::default();
         while !shutdown.wait_for(if connection == Connection::Joined { JOINED_INTERVAL } else { ROUND_INTERVAL }) {
             let was_withdrawn = connection.is_withdrawn();
             let lacks_quorum = || api::overview::store(&config.run_dir).is_ok_and(|status| status.leader.is_none());
             connection = if lacks_quorum() {
                 // Its own name server must not answer its question.
                 answers.set_connection(if was_withdrawn { &connection } else { &Connection::Alone });
-                connection.after(ask(&config, &store).unwrap_or_default())
+                if config.store.is_none() {
+                    known.refresh(&config, &store);
+                }
+                let round = known.entry.as_ref().and_then(|(status, domain)| ask(&config, status, domain).ok());
+                connection.after(round.unwrap_or_default())
             } else {
+                // An external store cannot be read once this host is cut off.
+                if config.store.is_some() && known.read_at.is_none_or(|at| os::clock::now().since(at) >= READ_INTERVAL)
+                {
+                    known.refresh(&config, &store);
+                }
                 Connection::Joined
             };
             answers.set_connection(&connection);
@@ -91,8 +120,7 @@ fn tell_routers(config: &Config, is_withdrawn: bool) -> bool {
     is_told
 }
 
-fn ask(config: &Config, store: &StoreClient) -> Result<Round> {
-    let status = EntryStatus::read(store)?;
+fn ask(config: &Config, status: &EntryStatus, domain: &String) -> Result<Round> {
     let (own, mut others): (Vec<_>, Vec<_>) = status.hosts.iter().partition(|host| host.id == config.host);
     let own = own.iter().flat_map(|host| host.addresses.iter().copied()).into_set();
     if others.is_empty() {
@@ -100,14 +128,13 @@ fn ask(config: &Config, store: &StoreClient) -> Result<Round> {
     }
     others.sort_by_key(|host| !host.is_live);
     let direct = Vec::from_iter(others.iter().take(ASKED_MAX).flat_map(|host| host.addresses.iter().copied()));
-    let domain = chosen_domain(store)?.unwrap_or_else(|| config.domain.clone());
     let name = format!("slipway-ready.{domain}");
     let resolve = |name: &str| delegation::addresses(super::check::resolver(), name).unwrap_or_default();
     let mut round = Round { own, ..Round::default() };
     std::thread::scope(|scope| {
         let asking = os::thread::scoped(scope, "cut-off", || ready_without(config, &direct, &name))?;
         let served = &status.settings.domains;
-        if let Some((served, own)) = served.get(&domain).or(served.first()).zip(round.own.first()) {
+        if let Some((served, own)) = served.get(domain).or(served.first()).zip(round.own.first()) {
             // No cache has a random name.
             let label = left_out_label(u32::try_from(os::entropy::seed() >> 32).unwrap_or(0), *own);
             let name = format!("{label}.{served}");
@@ -115,7 +142,7 @@ fn ask(config: &Config, store: &StoreClient) -> Result<Round> {
                 round.listed = resolve(&name);
             }
         }
-        if !served.contains(&domain) && !domain.ends_with("localhost") {
+        if !served.contains(domain) && !domain.ends_with("localhost") {
             let is_new = |address: &IpAddr| !direct.contains(address) && !round.own.contains(address);
             let shared = Vec::from_iter(resolve(&name).into_iter().filter(is_new).take(ASKED_MAX));
             round.ready_without = ready_without(config, &shared, &name);

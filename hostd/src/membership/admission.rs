@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use api::keyring::Confidential;
 use api::trust::{HOSTS, HostRecord, JOIN, JoinReply, JoinRequest, RESTING, SUBNETS, TOKENS};
+use consensus::external::Etcd;
 use os::signal::Shutdown;
 use rpc::Client;
 use rpc_server::Service;
@@ -55,13 +57,14 @@ impl State {
             architecture: types::artifact::ARCHITECTURE,
             has_external_store: self.config.store.is_some(),
         };
-        let token = policy.token(request)?;
+        let token = Policy::token(request)?;
         let stored = TOKENS.get(&self.store, &[&token.name()])?;
         let invitation = policy.authorize(request, &token, stored, os::clock::wall().unix_millis())?;
         let keys = keyring::text(&self.config).map_err(internal)?;
         let issuer = ca::load(&self.config, &self.store).map_err(internal)?;
         let certificate = ca::sign(&issuer, &request.public_key, &Profile::host(request.host.as_str()))
             .map_err(|error| ApiError::invalid("public_key", &error.to_string()))?;
+        let store_files = if request.names_etcd { BTreeMap::new() } else { self.store_files().map_err(internal)? };
         for _ in 0..TRIES_MAX {
             let allocations = self.allocations(&request.host)?;
             let admission = policy.admit(request, &invitation, &allocations, os::clock::wall().unix_millis())?;
@@ -82,6 +85,8 @@ impl State {
                     hosts: self.hosts()?,
                     ring: keys,
                     encryption,
+                    store: self.config.store.clone(),
+                    store_files,
                 });
             }
             if TOKENS.get(&self.store, &[invitation.name()])?.is_none() {
@@ -126,8 +131,22 @@ impl State {
         Ok(rows.into_iter().filter_map(|row| Some((HostId::parse(&row.id).ok()?, row.value.key))).into_map())
     }
 
-    /// The peer addresses of the store's members.
+    /// See [`JoinReply::store_files`].
+    fn store_files(&self) -> Result<BTreeMap<String, Confidential>> {
+        let mut files = BTreeMap::new();
+        let Some(url) = &self.config.store else { return Ok(files) };
+        for (name, path) in Etcd::parse(url)?.files() {
+            let text = std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
+            files.insert(name.to_owned(), Confidential(text));
+        }
+        Ok(files)
+    }
+
+    /// The peer addresses of the built-in store's members.
     fn members(&self) -> Result<Vec<String>, ApiError> {
+        if self.config.store.is_some() {
+            return Ok(Vec::new());
+        }
         let store = Client::socket(&api::paths::store_socket(&self.config.run_dir));
         let members = maintenance::members(&store)?.members;
         let address = |url: &String| url.rsplit_once("://").map_or(url.clone(), |(_, address)| address.to_owned());

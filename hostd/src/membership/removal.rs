@@ -9,11 +9,12 @@ use api::trust::HOSTS;
 use containerd_lite::Agent;
 use os::file::Durability;
 use os::signal::Shutdown;
-use store_client::StoreClient;
+use store_client::{Repeat, StoreClient, Txn};
 use types::{ApiError, Fault};
 
 use crate::config::Config;
 use crate::membership::members::Members;
+use crate::tls::ca;
 
 /// Interval between checks of the roster.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -69,6 +70,28 @@ pub(crate) fn stop(agent: Option<&Agent>, shutdown: &Shutdown) {
     shutdown.ask();
 }
 
+/// Whether an external store says that this machine is no member, because its name is gone or has another key. The built-in store
+/// refuses such a machine itself.
+pub(crate) fn is_removed_from_etcd(config: &Config, store: &StoreClient) -> bool {
+    if config.store.is_none() || config.port.is_none() {
+        return false;
+    }
+    let Ok(Some(own)) = ca::registered_key(config) else { return false };
+    match HOSTS.get(store, &[config.host.as_str()]) {
+        Ok(row) => row.is_none_or(|row| !row.value.key.is_empty() && !row.value.key.eq_ignore_ascii_case(&own)),
+        Err(_) => false,
+    }
+}
+
+/// Deletes the record that a removed host has written while it could not know of its removal.
+fn withdraw(config: &Config, store: &StoreClient) {
+    let id = [config.host.as_str()];
+    let txn = Txn::new().if_absent(&HOSTS.key(&id)).delete(&api::cell::HOSTS.key(&id));
+    if let Err(error) = store.txn(txn, Repeat::Harmless) {
+        log::warn!(error:% = os::text::chain(&error); "cannot delete the record of this host");
+    }
+}
+
 /// Stops all jobs and the daemon once this host is removed.
 pub(crate) fn watch(config: &Config, members: &Members, store: &StoreClient, agent: &Agent, shutdown: &Shutdown) {
     let own = config.host.as_str();
@@ -80,7 +103,7 @@ pub(crate) fn watch(config: &Config, members: &Members, store: &StoreClient, age
         let is_gone = match HOSTS.get(store, &[own]) {
             Ok(row) => {
                 read_at = os::clock::now().after(READ_INTERVAL);
-                members.is_removed(row.is_some())
+                members.is_removed(row.is_some()) || is_removed_from_etcd(config, store)
             }
             Err(error) => error.is_removed(),
         };
@@ -88,6 +111,9 @@ pub(crate) fn watch(config: &Config, members: &Members, store: &StoreClient, age
             continue;
         }
         note(config);
+        if config.store.is_some() {
+            withdraw(config, store);
+        }
         stop(Some(agent), shutdown);
     }
 }

@@ -123,6 +123,14 @@ fn secret(config: &Config) -> Result<Secret> {
     })
 }
 
+/// This host's public key, once the store should have it. The first host keeps the CA's key until it has registered itself.
+pub(crate) fn registered_key(config: &Config) -> Result<Option<String>> {
+    if path(config, "authority.key").exists() || !path(config, "host.key").exists() {
+        return Ok(None);
+    }
+    Ok(Some(secret(config)?.public()))
+}
+
 /// A new certificate for this host.
 fn issue(config: &Config, authority: &ClusterCa) -> Result<()> {
     let key = secret(config)?;

@@ -10,12 +10,12 @@ use rpc::client::{CallError, Client};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use stdx::IntoTree as _;
-use store_client::maintenance::MemberInfo;
+use store_client::maintenance::{ExternalStore, MemberInfo};
 use store_client::wire::Int;
 use store_client::{StoreClient, StoreError, maintenance};
 use types::cell::{FormationSpec, ProcessCondition, engine_without_log, lost_mount_message};
 use types::host::HostState;
-use types::{AppId, AppName, Fault, HostId};
+use types::{ApiError, AppId, AppName, Fault, HostId};
 
 use crate::cell::{HOSTS, TROUBLE, VOLUMES};
 use crate::host::{self, HostStatus};
@@ -59,6 +59,9 @@ pub struct StoreStatus {
     /// The size of its keys and values with their history, in bytes; 0 if not reported.
     #[serde(default)]
     pub bytes: u64,
+    /// The state of an external etcd. The leader and the voters are then its members, and not hosts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<ExternalStore>,
 }
 
 impl StoreStatus {
@@ -69,11 +72,24 @@ impl StoreStatus {
         let (learners, voters): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.is_learner);
         let lacks_voters = voters.len() < maintenance::voters_wanted(members.len());
         StoreStatus {
-            leader: members.iter().find(|member| member.id == leader).map(name),
+            leader: members.iter().find(|member| member.id == leader && leader.0 != 0).map(name),
             voters: voters.into_iter().map(name).collect(),
             awaited: learners.into_iter().filter(|_| lacks_voters).map(name).collect(),
             bytes: 0,
+            external: None,
         }
+    }
+
+    /// The reason why it has no leader.
+    #[must_use]
+    pub fn no_quorum(&self) -> ApiError {
+        let needs = format!("it needs {} of {}", self.voters.len() / 2 + 1, self.voters.join(", "));
+        let Some(external) = &self.external else {
+            return Fault::StoreNoQuorum.error(format!("the store has no quorum: {needs}"));
+        };
+        let failing = external.failing.iter().map(|(address, reason)| format!("; {address}: {reason}"));
+        let text = format!("this host reaches no quorum of the external etcd: {needs}{}", String::from_iter(failing));
+        Fault::StoreNoQuorum.error(text).hint("check etcd, and the way to it from this host; running apps keep serving")
     }
 
     /// Returns the awaited voters, if there are any.
@@ -148,7 +164,12 @@ pub fn store(run_dir: &Path) -> Result<StoreStatus, CallError> {
     let client = Client::socket(&paths::store_socket(run_dir)).timeout(Some(ANSWER_MAX));
     let status = maintenance::status(&client)?;
     let bytes = u64::try_from(status.db_size_in_use.0).unwrap_or(0);
-    Ok(StoreStatus { bytes, ..StoreStatus::of(status.leader, &maintenance::members(&client)?.members) })
+    let mut store = StoreStatus::of(status.leader, &maintenance::members(&client)?.members);
+    if status.external.is_some() {
+        // Its operator promotes its learners.
+        store.awaited.clear();
+    }
+    Ok(StoreStatus { bytes, external: status.external, ..store })
 }
 
 /// Send a request to all hosts in parallel, so that unreachable hosts time out together. `limit` is the timeout of

@@ -108,6 +108,12 @@ pub struct JoinRequest {
     /// Its architecture: `amd64` or `arm64`. Older versions, which ran only on amd64, omit the field.
     #[serde(default)]
     pub architecture: Option<String>,
+    /// Whether it can use an external etcd.
+    #[serde(default)]
+    pub takes_etcd: bool,
+    /// Whether it has its own URL and credentials for that.
+    #[serde(default)]
+    pub names_etcd: bool,
 }
 
 /// The configuration that a new host needs.
@@ -147,4 +153,10 @@ pub struct JoinReply {
     /// The encryption between hosts, which the new host applies before it can read the store.
     #[serde(default)]
     pub encryption: host_types::encryption::EncryptionState,
+    /// The URL of the cluster's external etcd, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<String>,
+    /// The contents of the files in that URL, by their parameters. A host with its own credentials gets none.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub store_files: std::collections::BTreeMap<String, Confidential>,
 }

@@ -102,6 +102,17 @@ impl Remote {
         Some(Remote { addresses, current: Arc::default(), ..self.clone() })
     }
 
+    /// One remote for each address, with the same TLS and login settings.
+    #[must_use]
+    pub fn each(&self) -> Vec<Remote> {
+        let one = |address: &String| Remote {
+            addresses: Arc::new(vec![address.clone()]),
+            current: Arc::default(),
+            ..self.clone()
+        };
+        self.addresses.iter().map(one).collect()
+    }
+
     /// The addresses, for messages.
     #[must_use]
     pub fn addresses(&self) -> String {

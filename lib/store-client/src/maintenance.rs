@@ -1,7 +1,10 @@
 //! Maintenance calls: membership, status, compaction and snapshots.
 
+use std::collections::BTreeMap;
+
 use rpc::client::{CallError, Client};
 use rpc::endpoint::{Endpoint, Lines};
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +59,23 @@ pub struct StatusReply {
     pub raft_applied_index: Int,
     /// Its alarms and errors.
     pub errors: Vec<String>,
+    /// The findings of a host's proxy to an external etcd. Members do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub external: Option<ExternalStore>,
+}
+
+/// The state of an external etcd, as one host sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ExternalStore {
+    /// The size of its database file in bytes, with the data of all its users.
+    pub file_bytes: u64,
+    /// The size of that file at which it refuses writes; 0 if it does not say.
+    pub quota_bytes: u64,
+    /// The configured addresses that failed their last check, each with the reason.
+    pub failing: BTreeMap<String, String>,
+    /// Its alarms, such as `NOSPACE`.
+    pub alarms: Vec<String>,
 }
 
 /// The default quota for keys and values on a machine with this much memory. All of them are in memory with 50 % overhead, and are

@@ -469,6 +469,7 @@ pub struct StreamReply<T> {
 #[serde(default)]
 pub struct StreamError {
     /// gRPC's code.
+    #[serde(alias = "code")]
     pub grpc_code: u32,
     /// HTTP's status.
     pub http_code: u16,

@@ -25,6 +25,9 @@ pub(crate) fn check_ports(config: &Config) -> Result<()> {
 /// Fails if another program listens on the cluster port or the store's.
 pub(crate) fn check_cluster_ports(config: &Config) -> Result<()> {
     let Some(port) = config.port else { return Ok(()) };
+    if config.store.is_some() {
+        return refuse_taken(&[(port, "--port")], config);
+    }
     refuse_taken(&[(port, "--port"), (port + 1, "--port")], config)
 }
 

@@ -100,7 +100,10 @@ impl Endpoint {
     fn remote(&self, context: &Context) -> Result<Option<Remote>> {
         match &self.endpoint {
             Some(text) => Ok(Some(Remote::parse(text)?)),
-            None => context.host_config()?.store.as_deref().map(hostd::store::addresses).transpose(),
+            None => match &context.host_config()?.store {
+                Some(url) => Ok(Some(consensus::external::Etcd::parse(url)?.remote().clone())),
+                None => Ok(None),
+            },
         }
     }
 }

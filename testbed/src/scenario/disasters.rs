@@ -185,6 +185,9 @@ pub fn restore_command(host: &Cluster, url: &str, key: &str) -> std::process::Co
         "--subnet",
         "100.100.0.0/24",
     ]);
+    if let Some(etcd) = host.etcd() {
+        command.args(["--store", &etcd.url(&host.net.name)]);
+    }
     command
         .arg("--data-dir")
         .arg(host.path("data"))

@@ -195,6 +195,10 @@ fn cluster_outlives_its_first_host_and_then_its_quorum() {
         (jobs.iter().filter(|job| job["state"] == "up" && job["host_id"] != "host1").count() == 3).then_some(())
     });
     let _ = bounded(&hosts.hosts[1], "meta set --app web mark=acknowledged").ok();
+    if hosts.hosts[1].etcd().is_some() {
+        // Its quorum does not depend on hosts.
+        return;
+    }
 
     hosts.power_off(2);
     let host = &hosts.hosts[1];

@@ -89,7 +89,9 @@ fn cluster_power_cuts_lose_nothing_unless_a_sync_is_missing() {
     rig.cut(5).unwrap();
     let report = rig.finish().unwrap();
     assert!(workloads.iter().all(|name| report.acknowledged[name] > 0), "{report}");
-    for plant in power::PLANTS.iter().filter(|plant| ["blobs", "store"].contains(&plant.name)) {
+    // No host has the syncs of an external store.
+    let planted = if testbed::etcd::Etcd::is_default() { &["blobs"][..] } else { &["blobs", "store"] };
+    for plant in power::PLANTS.iter().filter(|plant| planted.contains(&plant.name)) {
         let found = rig.find(plant).unwrap();
         assert!(found.starts_with(&format!("lost: {}: ", plant.workload)), "{found}");
     }

@@ -7,6 +7,7 @@ const SEARCHES: [&str; 6] = ["contains", "starts_with", "ends_with", "split_once
 
 /// The files that read the messages of other programs and protocols, which have nothing else to go by.
 const FOREIGN: &[&str] = &[
+    "consensus/src/external/request.rs",
     "controller/src/endpoints/access/oidc.rs",
     "gitd/forge/src/job/fetch.rs",
     "gitd/forge/src/job/report.rs",

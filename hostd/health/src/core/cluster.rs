@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use api::host::HostStatus;
 use stdx::IntoTree as _;
+use store_client::maintenance::ExternalStore;
 use types::condition::Severity::{self, Critical, Info, Warning};
 use types::network::ProbeOutcome;
 use types::{Fault, HostId};
@@ -70,11 +71,17 @@ fn quorum(seen: &Observation, report: &mut Report) {
     let voters = &seen.cluster.store.voters;
     let needed = voters.len() / 2 + 1;
     if seen.cluster.store.leader.is_none() {
-        let evidence = format!("the store has no quorum: it needs {needed} of {}", voters.join(", "));
-        return report.add(of_cluster("quorum", Fault::StoreNoQuorum, Critical, &evidence));
+        let error = seen.cluster.store.no_quorum();
+        let found = of_cluster("quorum", Fault::StoreNoQuorum, Critical, &error.message);
+        return report.add(match &seen.cluster.store.external {
+            Some(_) => found.next(ETCD_NEXT.to_owned()),
+            None => found,
+        });
     }
-    // The members of an external store are not hosts, and count as present.
-    let absent = seen.cluster.hosts.iter().filter(|host| host.status.is_none());
+    let external = seen.cluster.store.external.as_ref();
+    external.iter().for_each(|external| etcd(external, report));
+    // The members of an external store are not hosts, even if they have the same names.
+    let absent = seen.cluster.hosts.iter().filter(|host| host.status.is_none() && external.is_none());
     let absent = absent.filter(|host| voters.iter().any(|voter| voter == host.id.as_str())).count();
     let present = voters.len() - absent;
     if absent > 0 && present <= needed {
@@ -105,12 +112,38 @@ fn quorum(seen: &Observation, report: &mut Report) {
     }
 }
 
+const ETCD_NEXT: &str =
+    "check etcd with its own tools, and the way to it from the hosts; `slipway store status` lists its members";
+
+/// The members and the quota of an external store.
+fn etcd(store: &ExternalStore, report: &mut Report) {
+    if !store.failing.is_empty() {
+        let failing = Vec::from_iter(store.failing.iter().map(|(address, reason)| format!("{address} ({reason})")));
+        let evidence = format!("members of the external etcd cannot be used: {}", failing.join(", "));
+        let found = of_cluster("etcd-members", Fault::QuorumAtRisk, Warning, &evidence).only_after(LONG_HOLD_MS);
+        report.add(found.next(ETCD_NEXT.to_owned()));
+    }
+    let (file, quota) = (types::units::format_size(store.file_bytes), types::units::format_size(store.quota_bytes));
+    let free = "run `etcdctl defrag`, or raise etcd's --quota-backend-bytes";
+    if store.alarms.iter().any(|alarm| alarm == "NOSPACE") {
+        let evidence = format!("the external etcd has reached its quota with {file}, and refuses all changes");
+        let found = of_cluster("etcd-quota", Fault::StoreDiskFull, Critical, &evidence);
+        report.add(found.next(format!("{free}; then `etcdctl alarm disarm`")));
+    } else if store.quota_bytes > 0 && store.file_bytes > store.quota_bytes / 100 * MEMORY_PERCENT_MAX {
+        let evidence = format!("the external etcd uses more than {MEMORY_PERCENT_MAX} % of its quota of {quota}");
+        report.add(of_cluster("etcd-quota", Fault::StoreDiskFull, Warning, &evidence).next(free.to_owned()));
+    }
+}
+
 /// The store against its quota, and each system app's fullest job against its limit.
 fn memory(seen: &Observation, report: &mut Report) {
     let statuses = || seen.cluster.hosts.iter().flat_map(|host| &host.status);
     let smallest = statuses().map(|status| status.host.capacity.memory_bytes).filter(|bytes| *bytes > 0).min();
     let quota = smallest.map(store_client::maintenance::quota_bytes);
-    let store = quota.map(|quota| ("store", seen.cluster.store.bytes, quota));
+    let store = match seen.cluster.store.external {
+        Some(_) => None,
+        None => quota.map(|quota| ("store", seen.cluster.store.bytes, quota)),
+    };
     let jobs = statuses().flat_map(|status| &status.system_memory).map(|job| (&*job.app, job.bytes, job.limit_bytes));
     let full = jobs
         .chain(store)

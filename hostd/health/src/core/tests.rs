@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use api::controller::BackupProblem;
 use api::overview::{ClusterStatus, SeenHost, StoreStatus};
 use api::probes::HostProbes;
+use store_client::maintenance::ExternalStore;
 use types::app::DeploymentStatus;
 use types::cell::{EndedRun, Outcome, Overlap, ProcessCondition};
 use types::condition::Severity::{Critical, Info, Warning};
@@ -79,6 +80,7 @@ fn healthy() -> Observation {
     let names = ["one", "two", "three"];
     let cluster = ClusterStatus {
         store: StoreStatus {
+            external: None,
             bytes: 0,
             leader: Some("one".to_owned()),
             voters: names.map(str::to_owned).into(),
@@ -192,6 +194,17 @@ fn hold(seen: &mut Observation, reason: &str) {
     seen.cluster.trouble.insert("shop/web".to_owned(), held);
 }
 
+fn etcd(seen: &mut Observation) -> &mut ExternalStore {
+    seen.cluster.store.external.insert(ExternalStore { quota_bytes: 1_000, ..ExternalStore::default() })
+}
+
+fn stop_scheduler(seen: &mut Observation, waiting: u32) {
+    let scheduler = types::scheduling::SchedulerCondition { name: id("placer"), is_down: true, waiting, since_ms: 0 };
+    let reason = if waiting > 0 { Fault::SchedulerSilent.stamp("it is down") } else { String::new() };
+    let condition = ProcessCondition { blocked: waiting, reason, scheduler: Some(scheduler), ..Default::default() };
+    seen.cluster.trouble.insert("shop/web".to_owned(), condition);
+}
+
 fn block(seen: &mut Observation) {
     let blocked = ProcessCondition { blocked: 1, reason: Fault::NoMemoryLeft.stamp("none"), ..Default::default() };
     seen.cluster.trouble.insert("shop/web".to_owned(), blocked);
@@ -236,6 +249,9 @@ fn assert_one_alert(app: Option<&AppId>, cases: &[(Fault, Severity, Inject)]) {
 fn problems_of_the_cluster_have_one_alert_each() {
     let cases: &[(Fault, Severity, Inject)] = &[
         (Fault::StoreNoQuorum, Critical, |seen| seen.cluster.store.leader = None),
+        (Fault::QuorumAtRisk, Warning, |seen| drop(etcd(seen).failing.insert("e1:2379".into(), "refused".into()))),
+        (Fault::StoreDiskFull, Warning, |seen| etcd(seen).file_bytes = 801),
+        (Fault::StoreDiskFull, Critical, |seen| etcd(seen).alarms.push("NOSPACE".into())),
         (Fault::StoreSlow, Warning, |seen| objects(seen).read_ms = 900),
         (Fault::PlatformMemoryLow, Warning, |seen| {
             for status in seen.cluster.hosts.iter_mut().flat_map(|host| &mut host.status) {
@@ -300,6 +316,8 @@ fn problems_of_an_app_have_one_alert_each() {
         (Fault::CrashLoop, Critical, |seen| crash(seen, &OOM, &[30, 18, 6])),
         (Fault::OomKilled, Warning, |seen| crash(seen, &OOM, &[100])),
         (Fault::NoMemoryLeft, Critical, block),
+        (Fault::SchedulerSilent, Warning, |seen| stop_scheduler(seen, 0)),
+        (Fault::SchedulerSilent, Critical, |seen| stop_scheduler(seen, 1)),
         (Fault::DeployTimeout, Warning, |seen| deploy(seen, DeploymentStatus::Failed, "late (deploy_timeout)", MINUTE)),
         (Fault::ReleaseWorse, Warning, |seen| {
             deploy(seen, DeploymentStatus::Complete, "", MINUTE);

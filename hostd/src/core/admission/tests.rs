@@ -30,6 +30,8 @@ fn request(token: &Token, host: &str) -> JoinRequest {
         routes: Vec::new(),
         wireguard: Some(false),
         architecture: None,
+        takes_etcd: false,
+        names_etcd: false,
     }
 }
 
@@ -59,13 +61,20 @@ fn token_must_be_stored_genuine_and_unexpired() {
 }
 
 #[test]
-fn malformed_token_and_external_store_are_rejected() {
+fn malformed_token_and_the_wrong_kind_of_store_are_rejected() {
     let token = new_token();
     let good = request(&token, "h2");
-    assert!(POLICY.token(&good).unwrap() == token);
+    assert!(Policy::token(&good).unwrap() == token);
     let malformed = JoinRequest { token: "sj1-x".to_owned(), ..good.clone() };
-    assert_eq!(POLICY.token(&malformed).err().unwrap().code, Code::Validation);
-    assert_eq!(Policy { has_external_store: true, ..POLICY }.token(&good).err().unwrap().message, EXTERNAL_STORE);
+    assert_eq!(Policy::token(&malformed).err().unwrap().code, Code::Validation);
+    let refusal = |has_external_store, takes_etcd, names_etcd| {
+        let request = JoinRequest { takes_etcd, names_etcd, ..good.clone() };
+        let result = Policy { has_external_store, ..POLICY }.authorize(&request, &token, Some(row(&token, 1)), 0);
+        result.err().map(|error| error.fault())
+    };
+    assert_eq!([refusal(true, true, false), refusal(true, true, true), refusal(false, true, false)], [None; 3]);
+    assert_eq!(refusal(true, false, false), Some(Fault::VersionsDiffer));
+    assert_eq!(refusal(false, true, true), Some(Fault::Validation));
 }
 
 #[test]
@@ -147,7 +156,7 @@ impl Cluster {
     fn decide(&self, token: &Token, host: &str) -> Result<Admission, ApiError> {
         let request = request(token, host);
         let stored = self.revisions.get(&TOKENS.key(&[&token.name()])).map(|revision| row(token, *revision));
-        let invitation = POLICY.authorize(&request, &POLICY.token(&request)?, stored, 0)?;
+        let invitation = POLICY.authorize(&request, &Policy::token(&request)?, stored, 0)?;
         let allocations = Allocations {
             is_id_taken: self.revision(&HOSTS.key(&[host])) != 0,
             subnets: self.members.iter().map(|member| member.subnet.number()).collect(),

@@ -17,6 +17,9 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The start of a response that rejects the token.
 const UNAUTHORIZED: &[u8] = b"HTTP/1.1 401";
 
+/// The start and a part of the response to a JWT from before a change of etcd's users or roles.
+const OUTDATED: [&[u8]; 2] = [b"HTTP/1.1 400", b"revision of auth store is old"];
+
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Login {
@@ -115,12 +118,16 @@ impl Login {
         let mut bytes = vec![0; 16 * 1024];
         loop {
             let got = from.read(&mut bytes)?;
-            to.write_all(&bytes[..got])?;
-            if bytes[..got].starts_with(UNAUTHORIZED) {
+            let part = &bytes[..got];
+            let is_outdated =
+                part.starts_with(OUTDATED[0]) && part.windows(OUTDATED[1].len()).any(|text| text == OUTDATED[1]);
+            let is_rejected = is_outdated || part.starts_with(UNAUTHORIZED);
+            // First, because the client connects again as soon as it has the response.
+            if is_rejected {
                 *self.token.lock().unwrap_or_else(PoisonError::into_inner) = None;
-                return Ok(());
             }
-            if got == 0 {
+            to.write_all(part)?;
+            if is_rejected || got == 0 {
                 return Ok(());
             }
         }

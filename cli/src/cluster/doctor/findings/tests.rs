@@ -11,6 +11,7 @@ fn cluster(conditions: Option<Vec<Condition>>) -> ClusterStatus {
             voters: vec!["one".to_owned()],
             awaited: Vec::new(),
             bytes: 0,
+            external: None,
         },
         hosts: Vec::new(),
         draining: BTreeSet::new(),
