@@ -59,6 +59,7 @@ impl Context<'_> {
             &[("distribution", stack.distribution.as_str())],
             &(),
         )?;
+        let memory_bytes = memory_bytes(&builder.host, &settings)?;
         let cache =
             VolumeName::build_cache(&app.id).map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
         Ok(NewJob {
@@ -70,9 +71,7 @@ impl Context<'_> {
             files: settings.files,
             platform: PlatformAccess::Binary,
             resources: Some(Resources {
-                memory_bytes: Some(layers::build_memory_bytes(
-                    builder.host.call(&host_api::STATUS, &[], &())?.host.capacity.memory_bytes,
-                )),
+                memory_bytes: Some(memory_bytes),
                 cpu_weight: Some(BUILD_CPU_WEIGHT),
                 scratch_bytes: Some(builder.options.limits.disk_bytes),
                 ..Resources::default()
@@ -80,6 +79,15 @@ impl Context<'_> {
             ..NewJob::default()
         })
     }
+}
+
+/// The memory limit of a build job. It follows the hosts that are reserved for builds, or else this one.
+pub(crate) fn memory_bytes(host: &rpc::Client, settings: &host_api::BuildSettings) -> Result<u64, ApiError> {
+    let host_bytes = match settings.reserved_memory_bytes {
+        Some(bytes) => bytes,
+        None => host.call(&host_api::STATUS, &[], &())?.host.capacity.memory_bytes,
+    };
+    Ok(layers::build_memory_bytes(host_bytes))
 }
 
 impl Pipeline<'_> {

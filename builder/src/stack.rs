@@ -136,7 +136,12 @@ impl Stack {
         output: &Output<'_>,
         phases: &mut Phases,
     ) -> Result<Vec<Result<Digest, ApiError>>, ApiError> {
-        let host = context.builder.host.clone().timeout(Some(LAYER_IDLE_TIMEOUT));
+        let builder = context.builder;
+        let host = match builder.host.call(&host_api::BUILD_SETTINGS, &[], &())?.reserved_host {
+            Some(host) => rpc::Client::socket(&api::paths::host_socket_of(&builder.options.run_dir, &host)),
+            None => builder.host.clone(),
+        };
+        let host = host.timeout(Some(LAYER_IDLE_TIMEOUT));
         let names = Vec::from_iter(layers.iter().map(Layer::to_string));
         let app = context.app.preview.as_ref().map_or(&context.app.id, |preview| &preview.parent).clone();
         // The host may be silent for minutes. It finishes a layer for the next build even if this one is cancelled.

@@ -15,7 +15,6 @@ use types::{ApiError, Code, Fault, VolumeName};
 
 use crate::compile::BUILD_CPU_WEIGHT;
 use crate::context::Context;
-use crate::core::layers;
 use crate::deadline::timeout;
 use crate::error::failed;
 use crate::job::AttachedJob;
@@ -47,9 +46,9 @@ pub(crate) type Feed<'a> = &'a (dyn Fn(&mut dyn Write) -> io::Result<()> + Sync)
 impl<'a> Runner<'a> {
     pub(crate) fn new(context: &'a Context<'a>, output: &'a Output<'a>) -> Result<Runner<'a>, ApiError> {
         let host = &context.builder.host;
-        let (host_env, files) = outside_the_image(host.call(&host_api::BUILD_SETTINGS, &[], &())?);
-        let memory_bytes =
-            layers::build_memory_bytes(host.call(&host_api::STATUS, &[], &())?.host.capacity.memory_bytes);
+        let settings = host.call(&host_api::BUILD_SETTINGS, &[], &())?;
+        let memory_bytes = crate::compile::memory_bytes(host, &settings)?;
+        let (host_env, files) = outside_the_image(settings);
         Ok(Runner { context, output, host_env, files, memory_bytes })
     }
 
@@ -167,7 +166,7 @@ impl Write for Frames<'_> {
 
 /// Moves the host's files for package clients out of the image's paths, where a package may have to replace them.
 fn outside_the_image(settings: BuildSettings) -> (Map, Vec<FileMount>) {
-    let BuildSettings { mut env, files, has_local_cas } = settings;
+    let BuildSettings { mut env, files, has_local_cas, .. } = settings;
     let mut moved = Vec::new();
     for file in files {
         let (path, seen) = match (&file.source, file.path.rsplit('/').next()) {

@@ -408,7 +408,20 @@ fn stack_files(agent: &Agent, call: &Call, exchange: &mut Exchange<'_>) -> Resul
 
 fn build_settings(agent: &Agent, call: &Call) -> Result<BuildSettings, ApiError> {
     let chosen = clients::choose(&clients::HostClients::read(&stack_options(agent, call)?));
-    Ok(BuildSettings { env: chosen.env, files: chosen.files, has_local_cas: clients::has_local_cas() })
+    let store = &agent.shared.options.store;
+    let reservations = host_api::cell::reservations(store)?;
+    let reserved = reservations.confined_to(host_types::reservation::Work::Build);
+    let mut sizes = Vec::new();
+    for host in &reserved {
+        sizes.extend(host_api::cell::HOSTS.get(store, &[host.as_str()])?.map(|row| row.value.capacity.memory_bytes));
+    }
+    Ok(BuildSettings {
+        env: chosen.env,
+        files: chosen.files,
+        has_local_cas: clients::has_local_cas(),
+        reserved_memory_bytes: sizes.into_iter().min(),
+        reserved_host: reserved.into_iter().find(|host| reservations.is_up(host)).cloned(),
+    })
 }
 
 fn stop(agent: &Agent, out: &mut LineWriter<'_, '_, StopProgress>) -> Result<(), ApiError> {

@@ -1,6 +1,5 @@
 //! The role's event loop: receives events and commits plans, one at a time.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
@@ -212,7 +211,7 @@ impl Scheduler {
     fn yield_if_unfit(&mut self, now: Instant) {
         let cell = &self.view.cell;
         let host = self.host.as_ref().and_then(|host| cell.host_ix(host));
-        if !host.is_some_and(|host| cell.avoids(host, &BTreeMap::new(), now)) {
+        if !host.is_some_and(|host| cell.avoids(host, &|_| true, now)) {
             self.leadership.iter_mut().for_each(|leadership| leadership.is_last_resort = false);
         } else if let Some(leadership) = self.leadership.take_if(|leadership| !leadership.is_last_resort) {
             log::info!(scheduler:% = self.name; "resigned, because this host is unfit");

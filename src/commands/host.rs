@@ -84,7 +84,8 @@ enum Verb {
     Tags {
         /// Host id
         host: String,
-        /// Tags to set; `zone` is the failure zone, across which jobs are spread
+        /// Tags to set; `zone` is the failure zone, across which jobs are spread. `reserved-for=builds,datastores,app:NAME` keeps the host for
+        /// that work, and with `reserved-fallback=true` it goes to other hosts while this one is not up
         #[arg(value_name = "NAME=VALUE")]
         tags: Vec<String>,
     },
@@ -155,7 +156,7 @@ pub(crate) fn host(context: &Context, args: Host) -> Result<ExitCode> {
         Some(Verb::List) => members::list(context, &config),
         Some(Verb::Drain { host, no_wait }) => members::drain(&config, &host, !no_wait),
         Some(Verb::Undrain { host }) => members::undrain(&config, &host),
-        Some(Verb::Tags { host, tags }) => members::tags(context, &config, &host, &tags),
+        Some(Verb::Tags { host, tags }) => members::tags::run(context, &config, &host, &tags),
         Some(Verb::Remove { host, force, consent }) => members::remove(&config, &host, force, consent),
         Some(Verb::Recover(args)) => recover::recover(&config, &args),
         Some(Verb::Ps { all }) => ps(context, &config, all),

@@ -25,6 +25,7 @@ const LAG_MARGIN_S: u64 = 15;
 
 const ADD_HOST: &str = "slipway invite";
 const BACK_UP: &str = "slipway backups setup URL";
+const RESERVE: &str = "slipway host tags HOST reserved-for=datastores";
 
 /// The facts that all apps share.
 #[derive(Clone, Debug, Default)]
@@ -71,6 +72,10 @@ pub struct Part {
     pub saved_ms: Option<u64>,
     /// The memory of one of its jobs or members, in bytes.
     pub memory_bytes: u64,
+    /// The hosts that tags and reservations leave to its jobs, if they rule any out.
+    pub eligible: Option<Vec<HostId>>,
+    /// Its custom scheduler, with the hosts of that app's jobs that are up.
+    pub scheduler: Option<(AppName, Vec<HostId>)>,
 }
 
 /// The kinds of parts.
@@ -156,6 +161,24 @@ fn estimate(cluster: &Cluster, part: &Part, host: &HostId) -> Estimate {
     let is_left = |other: &HostId| other != host && !cluster.absent.contains(other);
     match &part.kind {
         PartKind::Jobs { .. } if part.hosts.iter().any(is_left) => Estimate::new(Some(0), Some(0)),
+        PartKind::Jobs { .. } if part.eligible.as_ref().is_some_and(|hosts| !hosts.iter().any(is_left)) => {
+            let cause = "tags or reservations leave its jobs no other host".to_string();
+            Estimate::new(None, Some(0)).because(cause, format!("why {name}"))
+        }
+        PartKind::Jobs { .. } if let Some((scheduler, hosts)) = &part.scheduler => {
+            let hand_back = format!("process set {name} --scheduler default");
+            if hosts.is_empty() {
+                return Estimate::new(None, Some(0)).because(format!("its scheduler {scheduler} is down"), hand_back);
+            }
+            // A scheduler on the same host is replaced first.
+            let wait_s = if hosts.iter().any(is_left) { 0 } else { RECOVERY_S };
+            let cause = format!("its scheduler {scheduler} has put all of its jobs on one host");
+            let estimate = Estimate::new(Some(part.recovery_s() + wait_s), Some(0));
+            match part.hosts.len() {
+                1 => Estimate { command: Some(format!("scale {name}=2")), ..estimate },
+                _ => estimate.because(cause, hand_back),
+            }
+        }
         PartKind::Jobs { is_service: true } if part.hosts.len() == 1 => Estimate::new(Some(part.recovery_s()), Some(0))
             .remedy(format!("scale {name}=2"), RemedyAction::Scale, name, part.memory_bytes),
         PartKind::Jobs { .. } => Estimate::new(Some(part.recovery_s()), Some(0)),
@@ -179,6 +202,13 @@ fn label(part: &Part) -> String {
 pub fn of_app(cluster: &Cluster, app: &AppName, parts: &[Part]) -> Option<AppLoss> {
     let part_cost = |part: &Part, host: &HostId| {
         let Estimate { mut cost, command, cause, mut remedy } = estimate(cluster, part, host);
+        // The members of a datastore need three hosts.
+        let is_confined =
+            matches!(part.kind, PartKind::Datastore(_)) && part.eligible.as_ref().is_some_and(|hosts| hosts.len() < 3);
+        if is_confined && remedy.is_some() && cluster.hosts >= 3 {
+            let cause = Some("fewer than three hosts can run datastores".to_string());
+            return Estimate { cost, command: Some(RESERVE.to_string()), cause, remedy: None };
+        }
         if cluster.hosts < 3 {
             remedy = None;
         }
@@ -248,6 +278,7 @@ pub fn shared_host(cluster: &Cluster, app: &AppName, part: &Part) -> Option<Loss
     // A member that is moving has two slots for a while.
     let command = match cluster.hosts < usize::from(view.wanted.members) {
         true => ADD_HOST.to_string(),
+        false if part.eligible.as_ref().is_some_and(|hosts| hosts.len() < part.hosts.len()) => RESERVE.to_string(),
         false => format!("slipway {} info --resource {} --app {app}", kind.engine().command, part.name),
     };
     Some(LossWarning { code: Fault::MembersShareHost, message, command })
@@ -258,7 +289,17 @@ impl Part {
     #[must_use]
     pub fn new(name: String, kind: PartKind, hosts: Vec<HostId>, timeout_s: Option<u32>) -> Part {
         let timeout_s = timeout_s.unwrap_or(HOST_TIMEOUT_S);
-        Part { name, hosts, timeout_s, kind, is_in_use: true, saved_ms: None, memory_bytes: 0 }
+        Part {
+            name,
+            hosts,
+            timeout_s,
+            kind,
+            is_in_use: true,
+            saved_ms: None,
+            memory_bytes: 0,
+            eligible: None,
+            scheduler: None,
+        }
     }
 
     /// The seconds until a replacement or a standby serves.

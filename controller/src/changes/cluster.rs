@@ -8,6 +8,7 @@ pub(crate) mod log_retention;
 pub(crate) mod network;
 pub(crate) mod oidc;
 pub(crate) mod proxies;
+pub(crate) mod reservations;
 pub(crate) mod retention;
 pub(crate) mod route_timeouts;
 pub(crate) mod sinks;

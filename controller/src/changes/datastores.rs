@@ -152,7 +152,7 @@ pub(crate) fn draft(
     }) {
         return Err(ApiError::invalid("alias", "must be 1 to 40 capital letters and underscores"));
     }
-    let hosts = Vec::from_iter(api::cell::HOSTS.list(store, &[])?.0.iter().map(|row| row.value.capacity.memory_bytes));
+    let hosts = Vec::from_iter(slots::eligible(store)?.iter().map(|host| host.capacity.memory_bytes));
     // While an upgrade is under way, the default is a single member.
     let ready =
         if kind.engine().always_replicates { Ok(()) } else { need_failover(store, "replication for this engine") };
@@ -234,6 +234,7 @@ fn create(
         let change = services::claim(store, change, &app, services::of_release(&app, &first))?;
         let (change, seated) = found(controller, change, &app, (&first, &artifacts), wanted.clone())?;
         if seated < usize::from(members) {
+            slots::check_reserved(store)?;
             let error = Fault::NoMemoryLeft
                 .error(format!("the hosts have no capacity for {members} members of {} MB", memory >> 20));
             return Err(error.hint("choose a smaller plan, as `--plan single`, or add a host"));

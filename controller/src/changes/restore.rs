@@ -30,7 +30,7 @@ use types::sink::Sink;
 use types::{ApiError, AppId, Code, Fault, TaskName};
 
 use crate::changes::cluster::{
-    alerts, entry, github, host_timeouts, log_retention, network, oidc, proxies, route_timeouts, sinks,
+    alerts, entry, github, host_timeouts, log_retention, network, oidc, proxies, reservations, route_timeouts, sinks,
 };
 use crate::changes::credentials;
 use crate::changes::credentials::{ssh_keys, tokens};
@@ -62,6 +62,7 @@ pub(crate) fn object(controller: &Controller, caller: &Caller, object: &BackupOb
             let app = app.as_ref().map(|app| target.owner(app)).transpose()?;
             host_timeouts::restore(controller, caller, app.as_ref(), timeouts)
         }
+        BackupObject::Reservation { host, tags } => reservations::restore(controller, caller, host, tags),
         BackupObject::Assignment(saved) => {
             formations::schedulers::restore(controller, caller, &target.owner(&saved.app)?, saved)
         }

@@ -19,6 +19,7 @@ use types::cell::{DesiredProcess, MovePhase, VolumeHome, lost_volume_message};
 use types::compose::META_PROJECT;
 use types::host::{Claim, Host};
 use types::job::{JobSpec, JobState, Lifecycle};
+use types::reservation::Work;
 use types::{ApiError, AppId, Code, Fault, HostId, VolumeName};
 
 use crate::records::apps;
@@ -274,10 +275,17 @@ pub(crate) fn target(controller: &Controller, draft: &VolumeMove, wanted: Option
     let processes = processes(store, draft)?;
     let mut fitting = Vec::new();
     let mut refusals = Vec::new();
+    let reservations = api::cell::reservations(store)?;
+    let mut works = Vec::from_iter(processes.iter().map(|process| Work::of(&process.template.spec)));
+    if works.is_empty() {
+        let is_datastore = find_app_by_id(store, &draft.app)?.is_some_and(|row| row.value.datastore().is_some());
+        works.push(if is_datastore { Work::Datastore } else { Work::App(&draft.app) });
+    }
     for row in HOSTS.list(store, &[])?.0 {
         if row.value.id != draft.from && wanted.is_none_or(|wanted| wanted == row.id) {
             let candidate = candidate(store, &draft.app, row.value)?;
-            match candidate.check(&processes) {
+            let admitted = works.iter().try_for_each(|work| reservations.check(&candidate.host.id, *work));
+            match admitted.and_then(|()| candidate.check(&processes)) {
                 Ok(()) => fitting.push(candidate.host.id),
                 Err(error) => refusals.push(error),
             }

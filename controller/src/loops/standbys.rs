@@ -11,7 +11,8 @@ use controller_core::standby::{Observed, Source, Step, Target, awaits_source, le
 use stdx::Instant;
 use store_client::StoreClient;
 use store_client::table::Row;
-use types::host::HostState;
+use types::host::{Host, HostState};
+use types::reservation::Work;
 use types::{ApiError, Fault, HostId, VolumeName};
 
 use super::failures::Failures;
@@ -192,6 +193,7 @@ pub(crate) fn tend(controller: &Controller) {
         let hosts = HOSTS.list(store, &[])?.0;
         let fit = hosts::fittest(store)?;
         let full = full_hosts(store)?;
+        let reservations = api::cell::reservations(store)?;
         first = (first + TENDED_MAX) % rows.len();
         let mut outcome = Ok(());
         for (at, row) in rows.iter().enumerate() {
@@ -204,7 +206,11 @@ pub(crate) fn tend(controller: &Controller) {
                 continue;
             }
             let is_unfit = |host: &HostId| !fit.contains(host) && fit.iter().any(|other| *other != standby.from);
-            let target = match host.filter(|host| host.state != HostState::Draining || host.restarting) {
+            let stays = |host: &&Host| {
+                let is_admitted = reservations.admits(&host.id, Work::App(&standby.app));
+                is_admitted && (host.state != HostState::Draining || host.restarting)
+            };
+            let target = match host.filter(stays) {
                 Some(host) if present.contains(&host.id) && is_unfit(&host.id) => {
                     Target::Unfit(since.of(&format!("unfit/{}", host.id)))
                 }

@@ -118,7 +118,7 @@ impl Backup {
         objects.iter().filter_map(|object| send(object).map(|restored| restored.warning).transpose()).collect()
     }
 
-    fn restore(&self, to: &Gallery) -> Vec<String> {
+    pub(crate) fn restore(&self, to: &Gallery) -> Vec<String> {
         let warnings = self.send(to, &self.objects).unwrap();
         to.world.client.call(&endpoints::RESTORE_END, &[&self.index.head.id], &()).unwrap();
         warnings

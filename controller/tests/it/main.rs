@@ -45,6 +45,7 @@ mod network;
 mod openapi;
 mod people;
 mod permissions;
+mod placement;
 mod previews;
 mod protection;
 mod pushes;

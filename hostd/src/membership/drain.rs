@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
-use api::cell::{HOSTS, PRESENCE};
+use api::cell::{CLAIMS, HOSTS, PRESENCE};
 use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{Repeat, StoreClient, Txn};
 use types::host::{Host, HostState};
+use types::job::Lifecycle;
+use types::reservation::{Reservations, Work};
 use types::{Fault, HostId};
 
 use crate::config::Config;
@@ -52,6 +54,21 @@ pub fn others_open(store: &StoreClient, host: &str) -> Result<Vec<HostId>> {
     Ok(HOSTS.list(store, &[])?.0.into_iter().filter(is_open).map(|row| row.value.id).collect())
 }
 
+/// Refuses a drain that could never end, because reservations keep a host's services off all others.
+fn check_reservations(store: &StoreClient, host: &HostId, others: &[HostId]) -> Result<()> {
+    let hosts = HOSTS.select(store, |row| Some(row.value))?;
+    let reservations = Reservations::new(&hosts, &|other| others.contains(&other.id));
+    for claim in CLAIMS.list(store, &[host.as_str()])?.0 {
+        let spec = &claim.value.spec;
+        if spec.lifecycle != Lifecycle::Batch && !others.iter().any(|other| reservations.admits(other, Work::of(spec)))
+        {
+            let text = format!("reservations leave {}/{} no other host than {host}", spec.app_name, spec.process_type);
+            return Err(Fault::HostReserved.error(text).into());
+        }
+    }
+    Ok(())
+}
+
 /// Marks a host as draining. Returns its id, and the hosts that take over.
 pub fn start(config: &Config, store: &StoreClient, host: &str) -> Result<(HostId, Vec<HostId>)> {
     let id = known(store, host)?.value.id;
@@ -61,6 +78,7 @@ pub fn start(config: &Config, store: &StoreClient, host: &str) -> Result<(HostId
         let text = format!("there is no other host that could take the jobs of {host}");
         return Err(Fault::NoOtherHost.error(text).into());
     }
+    check_reservations(store, &id, &others)?;
     if PRESENCE.get(store, &[host])?.is_some() {
         // First, since the drain stops the host's blob store.
         super::copies::spread_blobs(config, &id, &others)?;

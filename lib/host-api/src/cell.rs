@@ -7,8 +7,9 @@
 use std::collections::BTreeSet;
 
 use host_types::cell::{FormationCondition, FormationSpec, OneOff, Task, TaskProgress, VolumeHome};
-use host_types::host::{Claim, EndedJob, Host, HostTimeouts, Ledger};
+use host_types::host::{Claim, EndedJob, Host, HostState, HostTimeouts, Ledger};
 use host_types::job::JobStatus;
+use host_types::reservation::Reservations;
 use host_types::scheduling::{Assignment, Choice};
 use host_types::{AppId, HostId, JobId};
 use serde::{Deserialize, Serialize};
@@ -86,6 +87,16 @@ pub fn fittest<'a>(present: impl IntoIterator<Item = &'a Presence>) -> BTreeSet<
     let (fit, unfit): (Vec<_>, Vec<_>) = present.into_iter().partition(|presence| presence.unfit.is_none());
     let chosen = if fit.is_empty() { unfit } else { fit };
     chosen.into_iter().map(|presence| presence.host.clone()).collect()
+}
+
+/// The reserved hosts.
+///
+/// # Errors
+/// If the store does not respond.
+pub fn reservations(store: &StoreClient) -> Result<Reservations, StoreError> {
+    let (hosts, present) = (HOSTS.list(store, &[])?.0, PRESENCE.list(store, &[])?.0);
+    let is_fit = |host: &Host| present.iter().any(|row| row.value.host == host.id && row.value.unfit.is_none());
+    Ok(Reservations::new(hosts.iter().map(|row| &row.value), &|host| host.state == HostState::Up && is_fit(host)))
 }
 
 /// The host timeout that is set for a whole app or datastore, or else for the cluster, in seconds.

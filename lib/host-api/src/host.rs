@@ -267,6 +267,12 @@ pub struct BuildSettings {
     /// Whether the operator has added CAs to those of the distribution.
     #[serde(default)]
     pub has_local_cas: bool,
+    /// The memory of the smallest host that builds must run on, in bytes; absent if they can run anywhere.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reserved_memory_bytes: Option<u64>,
+    /// One of those hosts that is up. It creates the stack layers that a build needs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reserved_host: Option<host_types::HostId>,
 }
 
 /// A volume on a host.

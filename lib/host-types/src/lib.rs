@@ -27,6 +27,7 @@ pub mod listening;
 pub mod network;
 pub mod path_group;
 pub mod readiness;
+pub mod reservation;
 pub mod scheduling;
 pub mod secret;
 pub mod stack;

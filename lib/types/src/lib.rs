@@ -44,6 +44,6 @@ pub use error::{ApiError, Code};
 pub use fault::Fault;
 pub use host_types::{
     artifact, cell, container, datastore, encryption, error, fault, flynn, harm, host, id, job, limit, listening,
-    network, path_group, readiness, scheduling, secret, stack, step, text, traffic, units,
+    network, path_group, readiness, reservation, scheduling, secret, stack, step, text, traffic, units,
 };
 pub use id::*;

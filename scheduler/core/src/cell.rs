@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use host_types::cell::{FormationCondition, ProcessCondition, VolumeHome};
 use host_types::host::{Capacity, Claim, EndedJob, Host};
 use host_types::job::{JobSpec, JobStatus, NetworkMode, Resources};
+use host_types::reservation::Reservations;
 use host_types::{AppId, HostId, JobId, ReleaseId, VolumeName};
 use stdx::{Instant, Rng};
 
@@ -233,13 +234,18 @@ impl Cell {
         self.hosts.zones()
     }
 
-    /// Whether a host is unfit while a fit one with `tags` accepts jobs. Without such an alternative an unfit host is used: it
+    /// The reserved hosts at `now`.
+    #[must_use]
+    pub fn reservations(&self, now: Instant) -> Reservations {
+        self.hosts.reservations(now)
+    }
+
+    /// Whether a host is unfit while a fit one that `suits` accepts jobs. Without such an alternative an unfit host is used: it
     /// reports the precise error, and may still be able to run a job that frees space.
     #[must_use]
-    pub fn avoids(&self, host: HostIx, tags: &BTreeMap<String, String>, now: Instant) -> bool {
-        let is_alternative = |other: &HostEntry| {
-            !other.is_unfit() && other.availability(now) == Availability::Open && other.has_tags(tags)
-        };
+    pub fn avoids(&self, host: HostIx, suits: &dyn Fn(&HostEntry) -> bool, now: Instant) -> bool {
+        let is_alternative =
+            |other: &HostEntry| !other.is_unfit() && other.availability(now) == Availability::Open && suits(other);
         self.host(host).is_unfit() && self.hosts().iter().any(is_alternative)
     }
 

@@ -8,6 +8,7 @@ use core::fmt::Write as _;
 
 use host_types::host::{Capacity, EndCause, EndedJob, StopOrder};
 use host_types::job::{DownReason, JobSpec};
+use host_types::reservation::Reservations;
 use host_types::{AppId, HostId, JobId, VolumeName};
 use stdx::{Instant, Rng};
 
@@ -19,6 +20,7 @@ use crate::plan::{Action, Ending, Plan, Proposal, Scope, Step, Wake, Why};
 pub(crate) struct Draft<'a> {
     pub(crate) desired: &'a Desired,
     pub(crate) cell: &'a Cell,
+    pub(crate) reservations: Reservations,
     pub(crate) now: Instant,
     pub(crate) rng: &'a mut Rng,
     /// The `DYNO` numbers in use, of the groups that this plan has placed jobs of.
@@ -43,6 +45,7 @@ impl<'a> Draft<'a> {
         Draft {
             desired,
             cell,
+            reservations: cell.reservations(now),
             now,
             rng,
             dyno_numbers: BTreeMap::new(),

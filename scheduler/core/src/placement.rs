@@ -8,9 +8,10 @@ use core::fmt;
 
 use host_types::host::{Capacity, StopOrder};
 use host_types::job::{JobSpec, Lifecycle, VolumeMount};
+use host_types::reservation::{Barrier, Work};
 use host_types::{AppId, Fault};
 
-use crate::cell::{Availability, Cell, ClaimEntry, ClaimIx, HostIx, host_ports, need, subtract};
+use crate::cell::{Availability, Cell, ClaimEntry, ClaimIx, HostEntry, HostIx, host_ports, need, subtract};
 use crate::desired::Template;
 use crate::draft::Draft;
 use crate::limits::{CANDIDATES, CANDIDATES_MAX};
@@ -52,6 +53,10 @@ pub struct Refusal {
     pub unfit: u32,
     /// Hosts without the required tags.
     pub tags: u32,
+    /// Hosts that are reserved for other work.
+    pub reserved: u32,
+    /// Hosts that are not among those reserved for this work.
+    pub unreserved: u32,
     /// Hosts without one of the job's volumes.
     pub volume: u32,
     /// Hosts on which another app uses the port.
@@ -74,6 +79,7 @@ enum Obstacle {
     Draining,
     Unfit,
     Tags,
+    Reservation(Barrier),
     Volume,
     Port,
     Memory { left: u64 },
@@ -89,6 +95,8 @@ impl Obstacle {
             Obstacle::Draining => "is draining",
             Obstacle::Unfit => "is unfit",
             Obstacle::Tags => "lacks the required tags",
+            Obstacle::Reservation(Barrier::Reserved) => "is reserved for other work",
+            Obstacle::Reservation(Barrier::Elsewhere) => "is not reserved for this work",
             Obstacle::Volume => "does not have the job's volume",
             Obstacle::Port => "has the port in use",
             Obstacle::Memory { .. } => "has too little free memory",
@@ -105,6 +113,8 @@ impl Refusal {
             Obstacle::Draining => &mut self.draining,
             Obstacle::Unfit => &mut self.unfit,
             Obstacle::Tags => &mut self.tags,
+            Obstacle::Reservation(Barrier::Reserved) => &mut self.reserved,
+            Obstacle::Reservation(Barrier::Elsewhere) => &mut self.unreserved,
             Obstacle::Volume => &mut self.volume,
             Obstacle::Port => &mut self.port,
             Obstacle::Memory { left } => {
@@ -137,7 +147,8 @@ impl Refusal {
                 most = (count, fault);
             }
         }
-        most.1
+        // A reservation is intended. It is the cause only if the hosts that it leaves are all out of service.
+        if most.0 == 0 && self.reserved + self.unreserved > 0 { Fault::HostReserved } else { most.1 }
     }
 }
 
@@ -157,6 +168,8 @@ impl fmt::Display for Refusal {
         part(self.draining, "draining");
         part(self.unfit, "unfit (see `slipway host list`)");
         part(self.tags, "without the required tags");
+        part(self.reserved, "reserved for other work");
+        part(self.unreserved, "not reserved for such jobs");
         part(self.volume, "without its volume");
         part(self.port, "with the port in use");
         let (wanted, left) = (self.wanted.memory_bytes / MIB, self.memory_left_bytes / MIB);
@@ -315,6 +328,9 @@ fn best_of(
     least(draft, template, counts, hosts, refusal)
 }
 
+/// The order of preference among hosts: jobs of the group, not being reserved for the job, distance, load, and a lot.
+type Rank = (u32, bool, u64, u64, u64);
+
 fn least(
     draft: &mut Draft<'_>,
     template: &Template,
@@ -322,14 +338,15 @@ fn least(
     hosts: &[HostIx],
     refusal: &mut Refusal,
 ) -> Option<HostIx> {
-    let mut best: Option<((u32, u64, u64, u64), HostIx)> = None;
+    let mut best: Option<(Rank, HostIx)> = None;
     for host in hosts {
         if let Some(obstacle) = obstacle(draft, template, *host) {
             refusal.count(obstacle);
             continue;
         }
         let load = load(draft.held(*host), draft.cell.host(*host).capacity());
-        let rank = (counts.on(*host), distance(draft, &template.spec, *host), load, draft.rng.next_u64());
+        let is_shared = !draft.reservations.is_for(&draft.cell.host(*host).id, Work::of(&template.spec));
+        let rank = (counts.on(*host), is_shared, distance(draft, &template.spec, *host), load, draft.rng.next_u64());
         if best.is_none_or(|(least, _)| rank < least) {
             best = Some((rank, *host));
         }
@@ -349,6 +366,9 @@ fn obstacle(draft: &Draft<'_>, template: &Template, ix: HostIx) -> Option<Obstac
     if !host.has_tags(&template.tags) {
         return Some(Obstacle::Tags);
     }
+    if let Some(barrier) = barrier(draft, template, host) {
+        return Some(Obstacle::Reservation(barrier));
+    }
     let elsewhere = |home: &host_types::HostId| *home != host.id;
     let is_elsewhere =
         |mount: &VolumeMount| !mount.each_host && draft.volume_home(&mount.volume).is_some_and(elsewhere);
@@ -359,6 +379,18 @@ fn obstacle(draft: &Draft<'_>, template: &Template, ix: HostIx) -> Option<Obstac
         return Some(Obstacle::Unfit);
     }
     shortage(draft, spec, ix)
+}
+
+/// The reservation that keeps a job off a host. A job stays with a volume that is there already.
+fn barrier(draft: &Draft<'_>, template: &Template, host: &HostEntry) -> Option<Barrier> {
+    let barrier = draft.reservations.barrier(&host.id, Work::of(&template.spec))?;
+    let is_pinned = draft.cell.host_ix(&host.id).is_some_and(|ix| volumes::pins(draft, &template.spec, ix));
+    if is_pinned { None } else { Some(barrier) }
+}
+
+/// Whether a host's tags and the reservations allow a job there.
+pub(crate) fn suits(draft: &Draft<'_>, template: &Template, host: &HostEntry) -> bool {
+    host.has_tags(&template.tags) && barrier(draft, template, host).is_none()
 }
 
 /// The port or the capacity that a host lacks for a job.
@@ -385,7 +417,8 @@ fn is_kept_for_others(draft: &Draft<'_>, app: &AppId, ix: HostIx, left: u64) -> 
 
 /// Whether a job is better off on another host than on this unfit one. A job that a volume ties to the host is not.
 pub(crate) fn avoids(draft: &Draft<'_>, template: &Template, ix: HostIx) -> bool {
-    draft.cell.avoids(ix, &template.tags, draft.now) && !volumes::pins(draft, &template.spec, ix)
+    draft.cell.avoids(ix, &|other| suits(draft, template, other), draft.now)
+        && !volumes::pins(draft, &template.spec, ix)
 }
 
 fn port_taken(draft: &Draft<'_>, spec: &JobSpec, host: HostIx, app: &AppId) -> bool {

@@ -144,7 +144,8 @@ fn members<'a>(draft: &mut Draft<'a>, target: &Target<'_>) -> Members<'a> {
         }
         let stays = |want: &Want| want.template.is_door || volumes::pins(draft, &want.template.spec, claim.host);
         // The controller and the git receiver work through their host's store member, blob store and disk.
-        let fits = !(is_avoided && is_system) && target.want.is_none_or(|(_, want)| host.has_tags(&want.template.tags));
+        let fits = !(is_avoided && is_system)
+            && target.want.is_none_or(|(_, want)| placement::suits(draft, &want.template, host));
         let lacks_socket = is_scheduler && !claim.is_scheduler;
         if lacks_socket && !claim.volumes().is_empty() && host.is_present() {
             // Its successor cannot start beside it.
@@ -393,7 +394,8 @@ fn each_host(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
             Availability::Draining => want.template.is_door,
             Availability::Doubtful { .. } | Availability::Lost => false,
         };
-        let open = open && host.has_tags(&want.template.tags) && !placement::avoids(draft, &want.template, ix);
+        let open =
+            open && placement::suits(draft, &want.template, host) && !placement::avoids(draft, &want.template, ix);
         for have in small(here.len())..if open { want.count } else { 0 } {
             if let Some(reason) = &blockage {
                 gap.blocked += 1;

@@ -1,4 +1,4 @@
-//! `host list|drain|undrain|tags|remove`: the hosts of the cluster.
+//! `host list|drain|undrain|remove`: the hosts of the cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +22,7 @@ use types::host::{Capacity, Host, HostState};
 
 mod departure;
 mod holdings;
+pub(super) mod tags;
 
 pub(super) use departure::{claims, is_movable, is_pinned};
 pub(super) use hostd::drain::change;
@@ -65,9 +66,9 @@ pub(super) fn list(context: &Context, config: &Config) -> Result<()> {
                 HostState::Draining => "draining",
                 HostState::Down => "down",
             };
-            let zone = Some(format!("zone={}", host.zone)).filter(|_| !host.zone.is_empty());
-            let tags = host.tags.iter().map(|(name, value)| format!("{name}={value}"));
-            let tags: Vec<String> = zone.into_iter().chain(tags).collect();
+            let mut tags =
+                Vec::from_iter(tags::shown(&store, host).iter().map(|(name, value)| format!("{name}={value}")));
+            tags.sort_by_key(|tag| !tag.starts_with("zone="));
             let gigabytes = |bytes: u64| format!("{}.{}", bytes >> 30, ((bytes % (1 << 30)) * 10) >> 30);
             vec![
                 host.id.to_string(),
@@ -120,41 +121,6 @@ pub(super) fn drain(config: &Config, host: &str, wait: bool) -> Result<()> {
     await_hosts(&store, &config.run_dir);
     term::note(&format!("its router runs until the host stops, and forwards requests for {host} to the other hosts"));
     term::out(&format!("{host} is empty after {}", term::duration(os::clock::now().since(start))));
-    Ok(())
-}
-
-/// Shows or sets a host's placement tags.
-pub(super) fn tags(context: &Context, config: &Config, host: &str, tags: &[String]) -> Result<()> {
-    let mut wanted = Vec::new();
-    for tag in tags {
-        let (name, value) = cli::support::context::pair(tag)?;
-        let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
-        if name.is_empty() || name.len() > 63 || value.len() > 255 || !name.bytes().all(is_name) {
-            bail!(Fault::Validation.error(format!("{tag:?} is not valid: a name has 1 to 63 letters, digits, -, _, . and /, a value at most 255 bytes")).hint("NAME= removes a tag"));
-        }
-        wanted.push((name.to_owned(), value.to_owned()));
-    }
-    let store = store(config);
-    let record = if wanted.is_empty() {
-        known(&store, host)?.value
-    } else {
-        change(&store, host, |record| {
-            for (name, value) in &wanted {
-                record.tags.remove(name);
-                if name == "zone" {
-                    record.zone.clone_from(value);
-                } else if !value.is_empty() {
-                    record.tags.insert(name.clone(), value.clone());
-                }
-            }
-        })?
-    };
-    let zone = Some(("zone".to_owned(), record.zone)).filter(|(_, zone)| !zone.is_empty());
-    let all: BTreeMap<String, String> = record.tags.into_iter().chain(zone).into_map();
-    if context.format == Format::Json {
-        return term::json(&all);
-    }
-    all.iter().for_each(|(name, value)| term::out(&format!("{name}={value}")));
     Ok(())
 }
 
@@ -283,8 +249,16 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
     if !snapshots.is_empty() {
         term::note(&format!("any snapshots that it had of {snapshots} are lost; a standby has none"));
     }
-    term::note("it had the keys that seal config variables; if it is not yours any more: slipway secrets rotate");
+    note_secrets(config);
     Ok(())
+}
+
+/// Say which secrets a removed host still has.
+fn note_secrets(config: &Config) {
+    term::note("it had the keys that seal config variables; if it is not yours any more: slipway secrets rotate");
+    if config.store.is_some() {
+        term::note("it also has credentials for etcd, which work until you revoke them there");
+    }
 }
 
 /// After a change of the hosts, say that the parent zone must follow.

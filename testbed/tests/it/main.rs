@@ -61,6 +61,7 @@ mod registries;
 mod released;
 mod repositories;
 mod request_logs;
+mod reservations;
 mod restarts;
 mod rollouts;
 mod routes;

@@ -81,7 +81,7 @@ fn cluster_app_of_a_custom_scheduler_changes_under_load_and_outlives_a_host() {
     }
     let (mut hosts, [dear, cheap, middle]) = cluster();
     let host = &hosts.hosts[0];
-    let load = Load::start(&host.net, HTTP_PORT, "shop.slipway.localhost", 4, 40);
+    let load = Load::start(&host.net, HTTP_PORT, "shop.slipway.localhost", 4, 200);
     for round in 0..5 {
         // The built-in scheduler would put a third job on the third host.
         let extra = vec![&cheap; 1 + round % 2];

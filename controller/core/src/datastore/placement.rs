@@ -21,7 +21,7 @@ pub struct CandidateHost {
     pub zone: String,
     /// Number of further members that fit in the host's memory; 0 if the host is unreachable or unschedulable.
     pub room: u64,
-    /// Whether the host is draining, or has been unreachable for [`REPLACE_AFTER`].
+    /// Whether the host is draining, has been unreachable for [`REPLACE_AFTER`], or must not run datastores.
     pub is_left: bool,
     /// Whether the host is draining. Its members then move even to hosts that have one already.
     pub is_draining: bool,

@@ -175,3 +175,17 @@ fn remedies_need_three_hosts_and_count_the_memory_of_the_plan() {
     };
     assert_eq!([remedy(2, "a"), remedy(3, "abc")], [None, Some((RemedyAction::Replicate, 2_560))]);
 }
+
+#[test]
+fn jobs_stay_down_without_another_eligible_host_or_without_their_scheduler() {
+    let downtime = |eligible: Option<&str>, scheduler: Option<&str>| {
+        let scheduler = scheduler.map(|on| (AppName::parse("placer").unwrap(), hosts(on)));
+        let parts =
+            [Part { eligible: eligible.map(hosts), scheduler, ..part(PartKind::Jobs { is_service: true }, "a") }];
+        of_app(&cluster(3, "abc", false), &AppName::parse("shop").unwrap(), &parts).unwrap().cost.downtime_s
+    };
+    let usual = downtime(None, None);
+    assert_eq!([downtime(Some("ab"), None), downtime(None, Some("b"))], [usual; 2]);
+    assert_eq!([downtime(Some("a"), None), downtime(None, Some(""))], [None; 2]);
+    assert!(downtime(None, Some("a")) > usual);
+}

@@ -11,7 +11,8 @@ use store_client::StoreClient;
 use types::app::{App, Artifact, Release};
 use types::cell::VolumeHome;
 use types::datastore::View;
-use types::host::HostState;
+use types::host::{Host, HostState};
+use types::reservation::Work;
 use types::{ApiError, Fault, HostId, VolumeName};
 
 use super::release::process_type;
@@ -59,6 +60,27 @@ pub(crate) fn check_memory(store: &StoreClient, view: &View, member_bytes: u64) 
     Ok(())
 }
 
+/// The hosts that reservations leave to datastores.
+pub(super) fn eligible(store: &StoreClient) -> Result<Vec<Host>, ApiError> {
+    let reservations = api::cell::reservations(store)?;
+    let hosts = HOSTS.list(store, &[])?.0.into_iter().map(|row| row.value);
+    Ok(hosts.filter(|host| reservations.admits(&host.id, Work::Datastore)).collect())
+}
+
+/// Refuse a new member if reservations leave it no host that is up.
+pub(super) fn check_reserved(store: &StoreClient) -> Result<(), ApiError> {
+    let (eligible, fittest) = (eligible(store)?, crate::records::cluster::hosts::fittest(store)?);
+    let is_any_up = eligible.iter().any(|host| host.state == HostState::Up && fittest.contains(&host.id));
+    if is_any_up || eligible.len() == HOSTS.list(store, &[])?.0.len() {
+        return Ok(());
+    }
+    let names = Vec::from_iter(eligible.iter().map(|host| host.id.as_str())).join(", ");
+    Err(Fault::HostReserved.error(match eligible.is_empty() {
+        true => "every host is reserved for other work than datastores".to_owned(),
+        false => format!("datastores can run only on {names}, and none of those takes jobs now"),
+    }))
+}
+
 pub(crate) fn tend(controller: &Controller, id: &str, lost: &BTreeSet<HostId>) -> Result<(), ApiError> {
     let tended = controller.writer.commit(By::Platform, || {
         let mut view = datastores::view(controller, id)?;
@@ -89,12 +111,14 @@ pub(super) fn provide(
     let need = release.processes.values().find_map(|spec| spec.resources.memory_bytes).unwrap_or(1);
     let (present, ledgers) = (PRESENCE.list(store, &[])?.0, LEDGERS.list(store, &[])?.0);
     let fittest = api::cell::fittest(present.iter().map(|row| &row.value));
+    let reservations = api::cell::reservations(store)?;
     let berth = |host: types::host::Host| {
         let held = ledgers.iter().find(|row| row.id == host.id.as_str()).map_or(0, |row| row.value.held.memory_bytes);
-        let is_open = host.state == HostState::Up && fittest.contains(&host.id);
+        let is_admitted = reservations.admits(&host.id, Work::Datastore);
+        let is_open = host.state == HostState::Up && fittest.contains(&host.id) && is_admitted;
         let room = if is_open { host.capacity.memory_bytes.saturating_sub(held) / need } else { 0 };
         let is_draining = host.state == HostState::Draining && !host.restarting;
-        let is_left = is_draining || lost.contains(&host.id);
+        let is_left = is_draining || lost.contains(&host.id) || !is_admitted;
         (host.id.clone(), CandidateHost { zone: host.zone, room, is_left, is_draining })
     };
     let hosts: BTreeMap<_, _> = HOSTS.list(store, &[])?.0.into_iter().map(|row| berth(row.value)).into_map();

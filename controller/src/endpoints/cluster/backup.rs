@@ -175,7 +175,7 @@ impl Walk<'_> {
             | BackupObject::SignInHost(_)
             | BackupObject::Traces { .. }
             | BackupObject::Standby { .. } => types::host::VISITORS_FORMAT,
-            BackupObject::Assignment(_) => types::host::PLACEMENT_FORMAT,
+            BackupObject::Assignment(_) | BackupObject::Reservation { .. } => types::host::PLACEMENT_FORMAT,
             _ => 0,
         };
         if self.call.number("format")?.unwrap_or(0) < u64::from(format) {
@@ -202,6 +202,7 @@ impl Walk<'_> {
     /// users.
     fn objects(&mut self) -> Result<BTreeMap<Digest, String>, ApiError> {
         self.add(&BackupObject::Keep(retention::told(self.store)?))?;
+        crate::changes::cluster::reservations::backup(self.store)?.iter().try_for_each(|object| self.add(object))?;
         if let Some(timeouts) = api::router::stored_timeouts(self.store)? {
             self.add(&BackupObject::RouteTimeouts(timeouts))?;
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::backup_tables::{SAVED_DATASTORES, SAVED_VOLUMES};
-use api::cell::{CLUSTER, FORMATIONS, HOST_TIMEOUTS, PRESENCE};
+use api::cell::{ASSIGNMENTS, CLUSTER, FORMATIONS, HOST_TIMEOUTS, HOSTS, PRESENCE};
 use api::controller as endpoints;
 use api::entry::EntryStatus;
 use api::standbys::{STANDBYS, StandbyStatus};
@@ -11,9 +11,10 @@ use controller_core::host_loss::{self, Cluster, Part, PartKind, StandbyCopy};
 use rpc_server::serve::{Call, Service};
 use stdx::IntoTree as _;
 use types::app::{App, Map};
-use types::host::HostTimeouts;
+use types::host::{Host, HostTimeouts};
 use types::host_loss::{HostLossReport, LossWarning};
-use types::{ApiError, Fault};
+use types::reservation::{Reservations, Work};
+use types::{ApiError, AppName, Fault, HostId, ProcessType};
 
 use crate::changes::volume_moves::with_siblings;
 use crate::changes::{standbys, stray_data};
@@ -51,7 +52,10 @@ fn report(
 ) -> Result<HostLossReport, ApiError> {
     let store = &controller.store;
     let entry = EntryStatus::read(store)?;
-    let voters = api::overview::store(&controller.run_dir).map(|store| store.voters).unwrap_or_default();
+    let voters = match api::overview::store(&controller.run_dir) {
+        Ok(store) if store.external.is_none() => store.voters,
+        _ => Vec::new(),
+    };
     let present = PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.value.host).into_set();
     let cluster = Cluster {
         hosts: entry.hosts.len(),
@@ -75,8 +79,11 @@ fn report(
         });
     }
     let timeouts = HOST_TIMEOUTS.select(store, |row| Some((row.id, row.value)))?.into_iter().into_map();
+    let hosts = HOSTS.select(store, |row| Some(row.value))?;
+    // Work that falls back can use the other hosts once the reserved ones are lost.
+    let places = Places { reservations: Reservations::new(&hosts, &|_| false), hosts };
     for app in apps {
-        let mut parts = parts(controller, app, standbys, &timeouts)?;
+        let mut parts = parts(controller, app, standbys, &timeouts, &places)?;
         for part in
             parts.iter_mut().filter(|part| has_files && matches!(part.kind, PartKind::Jobs { is_service: true }))
         {
@@ -93,11 +100,40 @@ fn report(
     Ok(report)
 }
 
+/// The hosts, and the reservations that would hold after a loss.
+struct Places {
+    hosts: Vec<Host>,
+    reservations: Reservations,
+}
+
+impl Places {
+    /// See [`Part::eligible`].
+    fn eligible(&self, work: Work<'_>, tags: &Map) -> Option<Vec<HostId>> {
+        let has_tags = |host: &Host| tags.iter().all(|(name, value)| host.tags.get(name) == Some(value));
+        let suited = self.hosts.iter().filter(|host| has_tags(host) && self.reservations.admits(&host.id, work));
+        let suited = Vec::from_iter(suited.map(|host| host.id.clone()));
+        if suited.len() < self.hosts.len() { Some(suited) } else { None }
+    }
+}
+
+/// See [`Part::scheduler`].
+fn scheduler(
+    controller: &Controller,
+    app: &App,
+    kind: &ProcessType,
+) -> Result<Option<(AppName, Vec<HostId>)>, ApiError> {
+    let Some(row) = ASSIGNMENTS.get(&controller.store, &[app.id.as_str(), kind.as_str()])? else { return Ok(None) };
+    let jobs = controller.view.claims(&controller.store, &row.value.scheduler)?;
+    let up = jobs.iter().filter(|job| job.state == types::job::JobState::Up.word());
+    Ok(Some((row.value.scheduler_name, up.filter_map(|job| job.host_id.clone()).collect())))
+}
+
 fn parts(
     controller: &Controller,
     app: &App,
     standbys: &[StandbyStatus],
     timeouts: &BTreeMap<String, HostTimeouts>,
+    places: &Places,
 ) -> Result<Vec<Part>, ApiError> {
     let store = &controller.store;
     let timeout_s = |id: &str| [id, CLUSTER].iter().find_map(|id| timeouts.get(*id)?.timeout_s);
@@ -129,7 +165,14 @@ fn parts(
             let timeout_s = timeouts.get(app.id.as_str()).and_then(|own| own.of(kind)).or(timeout_s(CLUSTER));
             let jobs = PartKind::Jobs { is_service: spec.service.is_some() && process.count == 1 };
             let memory_bytes = spec.resources.memory_bytes.unwrap_or(0);
-            parts.push(Part { memory_bytes, ..Part::new(kind.to_string(), jobs, hosts, timeout_s) });
+            let eligible = places.eligible(Work::of(spec), &process.template.tags);
+            let scheduler = scheduler(controller, app, kind)?;
+            parts.push(Part {
+                memory_bytes,
+                eligible,
+                scheduler,
+                ..Part::new(kind.to_string(), jobs, hosts, timeout_s)
+            });
         }
     }
     for (name, home) in volumes.into_iter().filter(|(name, home)| !home.is_disposable(name.as_str())) {
@@ -160,7 +203,7 @@ fn parts(
         let memory_bytes =
             members.filter_map(|process| process.template.spec.resources.memory_bytes).max().unwrap_or(0);
         let part = Part::new(format!("{id:.8}"), PartKind::Datastore(Box::new(view)), hosts, timeout_s(id));
-        parts.push(Part { saved_ms, memory_bytes, ..part });
+        parts.push(Part { saved_ms, memory_bytes, eligible: places.eligible(Work::Datastore, &Map::new()), ..part });
     }
     Ok(parts)
 }

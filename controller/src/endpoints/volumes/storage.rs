@@ -15,6 +15,7 @@ use rpc_server::serve::{Call, Exchange, LineWriter};
 use stdx::IntoTree as _;
 use types::app::App;
 use types::host::HostState;
+use types::reservation::Work;
 use types::{ApiError, Code, Fault, HostId, SnapshotName, VolumeName};
 
 use super::from_job;
@@ -215,9 +216,12 @@ fn origin(controller: &Controller, app: &App, text: &str) -> Result<(SnapshotRef
 /// the app's other volumes come first, because a job can mount only volumes of one host.
 fn choose(controller: &Controller, app: &App, wanted: &str) -> Result<HostId, ApiError> {
     let hosts = HOSTS.list(&controller.store, &[])?.0.into_iter().map(|row| row.value);
+    let (reservations, work) = (api::cell::reservations(&controller.store)?, Work::App(&app.id));
     if !wanted.is_empty() {
         let mut ids = hosts.map(|host| host.id);
-        return ids.find(|host| host.as_str() == wanted).ok_or_else(|| ApiError::not_found("host", wanted));
+        let host = ids.find(|host| host.as_str() == wanted).ok_or_else(|| ApiError::not_found("host", wanted))?;
+        reservations.check(&host, work)?;
+        return Ok(host);
     }
     let present = hosts::fittest(&controller.store)?;
     let open = hosts.filter(|host| host.state == HostState::Up && present.contains(&host.id)).map(|host| host.id);
@@ -227,7 +231,9 @@ fn choose(controller: &Controller, app: &App, wanted: &str) -> Result<HostId, Ap
     others.retain(|(_, row)| !row.value.blank && !row.value.is_disposable(&row.id));
     let has_other = |host: &HostId| others.iter().any(|(_, row)| row.value.host == *host);
     // A busy host may be slow to answer, and is still the only one on which a job can mount both.
-    let usable = answers.into_iter().filter(|(host, answer)| answer.is_ok() || has_other(host));
+    let usable = answers
+        .into_iter()
+        .filter(|(host, answer)| (answer.is_ok() && reservations.admits(host, work)) || has_other(host));
     let ranked =
         usable.map(|(host, answer)| (has_other(&host), answer.map_or(0, |status| status.disk_free_bytes), host));
     ranked.max().map(|(_, _, host)| host).ok_or_else(|| Fault::NoHostOpen.error("no host can take a volume now"))

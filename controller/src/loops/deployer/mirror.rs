@@ -18,6 +18,7 @@ use types::host::{Claim, EndCause, EndedJob, Host, HostState};
 use types::job::{DownReason, JobState, JobStatus, Lifecycle};
 use types::limit::AtLimit;
 use types::readiness::{FirstAnswer, FirstRequest, WITHIN_START_TIMEOUT};
+use types::reservation::{Reservation, Work};
 use types::rollout::CommandState;
 use types::{AppId, Fault, JobId, ProcessType, ReleaseId};
 
@@ -194,7 +195,7 @@ impl Mirror {
                 HostState::Draining => template.is_ingress(),
                 HostState::Down => false,
             };
-            open && template.tags.iter().all(|(name, value)| host.tags.get(name) == Some(value))
+            open && suits(host, template)
         };
         let has = |row: &&Row<Host>| {
             self.presence.contains_key(&row.id) && takes(&row.value) && !self.avoids(&row.id, template)
@@ -206,9 +207,7 @@ impl Mirror {
     fn avoids(&self, host: &str, template: &JobTemplate) -> bool {
         let is_unfit = |id: &str| self.presence.get(id).map(|row| row.value.unfit.is_some());
         let is_alternative = |row: &Row<Host>| {
-            is_unfit(&row.id) == Some(false)
-                && row.value.state == HostState::Up
-                && template.tags.iter().all(|(name, value)| row.value.tags.get(name) == Some(value))
+            is_unfit(&row.id) == Some(false) && row.value.state == HostState::Up && suits(&row.value, template)
         };
         is_unfit(host) == Some(true) && self.hosts.values().any(is_alternative)
     }
@@ -464,4 +463,11 @@ fn failure(job: &JobId, process_type: &ProcessType, reason: &DownReason, started
     // One that was never started has not lived since 1970.
     let lived = if started == 0 { Duration::ZERO } else { Duration::from_millis(lived) };
     Failure { job: job.clone(), process_type: process_type.clone(), reason: reason.clone(), lived, is_final: false }
+}
+
+/// Whether a host's tags allow the jobs of an app there.
+fn suits(host: &Host, template: &JobTemplate) -> bool {
+    let work = Work::of(&template.spec);
+    let is_admitted = work == Work::Platform || Reservation::of(&host.tags).is_none_or(|own| own.is_for(work));
+    is_admitted && template.tags.iter().all(|(name, value)| host.tags.get(name) == Some(value))
 }

@@ -6,6 +6,7 @@ use store_client::{Repeat, StoreClient, Txn};
 use types::app::App;
 use types::cell::VolumeHome;
 use types::host::HostState;
+use types::reservation::Work;
 use types::{ApiError, Code, Fault, HostId};
 
 use crate::changes::volume_moves;
@@ -40,9 +41,11 @@ pub(super) fn settle(store: &StoreClient, app: &App, target: &Target) -> Result<
 fn roomiest(store: &StoreClient, app: &App, target: &Target) -> Result<HostId, ApiError> {
     let tags = target.spec.tags.iter().chain(app.tags.get(&target.process_type).into_iter().flatten());
     let fittest = crate::records::cluster::hosts::fittest(store)?;
+    let reservations = api::cell::reservations(store)?;
     let mut best = None;
     for host in HOSTS.list(store, &[])?.0.into_iter().map(|row| row.value) {
         let fits = host.state == HostState::Up && tags.clone().all(|(name, value)| host.tags.get(name) == Some(value));
+        let fits = fits && reservations.admits(&host.id, Work::App(&app.id));
         let candidate = volume_moves::candidate(store, &app.id, host)?;
         let free = candidate.host.capacity.memory_bytes.saturating_sub(candidate.held.memory_bytes);
         best = best.max((fits && candidate.is_present).then_some((

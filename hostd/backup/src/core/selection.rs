@@ -108,6 +108,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         // These belong to the cluster. Restoring a revoked key or token with an app would be a surprise.
         BackupObject::Keep(_)
         | BackupObject::Network(_)
+        | BackupObject::Reservation { .. }
         | BackupObject::LogRetention(_)
         | BackupObject::RouteTimeouts(_)
         | BackupObject::TrustedProxies(_)

@@ -120,6 +120,10 @@ fn await_hosts(task: &Task<'_>, count: u32) -> Result<()> {
 }
 
 fn restore(target: &Target<'_>, all: &[BackupObject]) -> Result<()> {
+    // The hosts of volumes are chosen before the other objects are restored.
+    for object in all.iter().filter(|object| matches!(object, BackupObject::Reservation { .. })) {
+        target.send(object)?;
+    }
     let plan = Plan::start(target, all, false)?;
     target.restore(all)?;
     plan.finish(target, all).map_err(|error| match error.fault() {

@@ -47,10 +47,13 @@ pub(super) fn start_volumes(task: &Task<'_>, volumes: &[(VolumeName, &String, u6
     for (name, ..) in volumes {
         homes.extend(task.host_of_step(name.as_str())?.map(|host| (name.clone(), host)));
     }
+    let reservations = api::cell::reservations(&options.store)?;
     for &(ref name, snapshot, bytes) in volumes {
         let owner = apps.iter().map(|app| &app.value.id).find(|app| name.is_of(app));
         let sibling = || shared_volumes::host_beside(&shares, &homes, owner?);
-        let roomiest = || free.iter().max_by_key(|(_, bytes)| **bytes).map(|(host, _)| host);
+        // The data comes back even if every host is reserved for other work.
+        let admits = |host: &HostId| reservations.admits_volume(host, name);
+        let roomiest = || free.iter().max_by_key(|(host, bytes)| (admits(host), **bytes)).map(|(host, _)| host);
         let host = homes.get(name).or_else(sibling).or_else(roomiest).cloned();
         let host = host.ok_or_else(|| transient("no host can take a volume"))?;
         free.entry(host.clone()).and_modify(|free| *free = free.saturating_sub(bytes));

@@ -105,6 +105,13 @@ pub enum BackupObject {
         /// The timeouts.
         timeouts: types::host::HostTimeouts,
     },
+    /// The reservation of a host.
+    Reservation {
+        /// The host.
+        host: types::HostId,
+        /// The tags that reserve it.
+        tags: types::app::Map,
+    },
     /// The custom scheduler of a process type.
     Assignment(types::scheduling::Assignment),
     /// A route.

@@ -240,6 +240,10 @@ around_findings! {{
         NoHostFitsTags = "no_host_fits_tags", NoCapacity,
             "`slipway process set --tag` restricts a process type to hosts with certain tags, and no host that accepts jobs has all of them.",
             ["`slipway host list` shows the tags; `slipway host tags HOST NAME=VALUE` sets one"];
+        /// The hosts that are up are reserved for other work.
+        HostReserved = "host_reserved", NoCapacity,
+            "A host with the tag `reserved-for` takes only the work that it names. Builds and datastores use only the hosts that are reserved for them, and wait while none is up.",
+            ["`slipway host list` shows the reservations; `slipway host tags HOST reserved-for=` ends one", "`slipway host tags HOST reserved-fallback=true` lets builds and datastores use other hosts while it is not up"];
         /// The app's own scheduler is down, or chooses no host.
         SchedulerSilent = "scheduler_silent", NoCapacity,
             "`slipway process set --scheduler` leaves the choice of hosts to another app. Running jobs go on, and crashed ones restart where they were. Other new jobs wait for that app.",

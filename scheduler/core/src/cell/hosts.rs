@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use host_types::host::{Capacity, Host, HostState};
+use host_types::reservation::{RESERVED_FOR, Reservations};
 use host_types::{AppId, HostId};
 use stdx::Instant;
 
@@ -146,6 +147,8 @@ pub(super) struct Hosts {
     entries: Vec<HostEntry>,
     index: Index,
     zones: BTreeMap<String, Vec<HostIx>>,
+    /// The hosts that have ever had the tag for reservations.
+    reserved: BTreeSet<HostIx>,
 }
 
 impl Hosts {
@@ -163,6 +166,14 @@ impl Hosts {
 
     pub(super) fn zones(&self) -> &BTreeMap<String, Vec<HostIx>> {
         &self.zones
+    }
+
+    pub(super) fn reservations(&self, now: Instant) -> Reservations {
+        let is_up = |host: &Host| {
+            let entry = self.index(&host.id).map(|ix| self.get(ix));
+            entry.is_some_and(|entry| !entry.is_unfit() && entry.availability(now) == Availability::Open)
+        };
+        Reservations::new(self.reserved.iter().filter_map(|ix| self.get(*ix).record.as_ref()), &is_up)
     }
 
     pub(super) fn intern(&mut self, now: Instant, host: &HostId) -> HostIx {
@@ -190,6 +201,9 @@ impl Hosts {
     pub(super) fn put(&mut self, now: Instant, host: Host) {
         let ix = self.intern(now, &host.id);
         let zone = host.zone.clone();
+        if host.tags.contains_key(RESERVED_FOR) {
+            self.reserved.insert(ix);
+        }
         let entry = &mut self.entries[ix.0 as usize];
         let moved = entry.record.as_ref().is_none_or(|old| old.zone != zone);
         entry.record = Some(host);

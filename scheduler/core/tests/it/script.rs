@@ -182,7 +182,7 @@ impl Story {
                 if words.contains(&"draining") {
                     record.state = HostState::Draining;
                 }
-                if let Some((name, value)) = flag("tag").and_then(|tag| tag.split_once(':')) {
+                for (name, value) in words.iter().filter_map(|word| word.strip_prefix("tag=")?.split_once(':')) {
                     record.tags.insert(name.into(), value.into());
                 }
                 self.store.put(&format!("host/{}", words[1]), Value::Host(record));
@@ -347,7 +347,7 @@ impl Story {
     }
 
     fn one_off<'a>(&mut self, words: &[&'a str], flag: &dyn Fn(&str) -> Option<&'a str>) {
-        let mut spec = spec(words[1], None, "run", Lifecycle::Batch);
+        let mut spec = spec(words[1], None, flag("type").unwrap_or("run"), Lifecycle::Batch);
         refine(&mut spec, flag);
         if words.contains(&"attached") {
             spec.stdio = Stdio::Attached;

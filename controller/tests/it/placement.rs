@@ -1,0 +1,91 @@
+//! Custom schedulers and reserved hosts: roles, refusals, and backups.
+
+use api::cell::HOSTS;
+use api::controller as endpoints;
+use http1::Method;
+use rpc::client::Body;
+use serde_json::json;
+use testkit::wait_until;
+use types::access::Role;
+use types::app::Release;
+use types::host::{Host, STORE_FORMAT};
+
+use crate::backups::{Backup, download, furnished};
+use crate::images::Gallery;
+use crate::world::cli::has;
+use crate::world::{LIMIT, World};
+
+fn running(world: &World, name: &str) -> Release {
+    world.app(name);
+    let release = world.release(name, &["web"], &[]);
+    world.ended(&world.deploy(name, &release).unwrap());
+    world.wait_up(name, &release, 1);
+    release
+}
+
+#[test]
+fn only_the_cluster_names_a_scheduler_and_an_admin_of_either_app_hands_back() {
+    let world = World::new();
+    let release = running(&world, "shop");
+    world.app("placer");
+    let (root, owner) = (world.cli().app("shop"), world.cli_as(Role::AppAdmin, &["shop", "placer"]).app("shop"));
+    has(&owner.fails("process set web --scheduler placer"), &["forbidden"]);
+    has(&root.fails("process set web --scheduler nobody"), &["nobody"]);
+    has(&root.fails("process set wbe --scheduler placer"), &["wbe"]);
+    has(&root.fails("process set web --scheduler shop"), &["would be a scheduler and have one"]);
+    has(&root.run("process set web --scheduler placer").stderr, &["placer has no job that is up"]);
+    has(&world.cli_as(Role::AppRead, &["shop"]).app("shop").ok("process list placement"), &["placer"]);
+    has(&world.cli().fails("delete placer --yes"), &["is the scheduler of shop/web"]);
+
+    world.set_formation("shop", &release, &[("web", 2)]).unwrap();
+    wait_until("`why` to name the scheduler", LIMIT, || root.ok("why web").contains("placer").then_some(()));
+    assert_eq!(world.jobs("shop").iter().filter(|job| job.state == "up").count(), 1);
+    has(
+        &world.cli_as(Role::AppDeploy, &["shop"]).app("shop").fails("process set web --scheduler default"),
+        &["forbidden"],
+    );
+    world.cli_as(Role::AppAdmin, &["shop"]).app("shop").ok("process set web --scheduler default");
+    world.wait_up("shop", &release, 2);
+
+    root.ok("process set web --scheduler placer");
+    has(&world.cli_as(Role::AppAdmin, &["placer"]).app("placer").ok("process hand-back"), &["shop/web"]);
+    world.cli().ok("delete placer --yes");
+}
+
+#[test]
+fn backup_has_schedulers_and_reservations_only_for_a_client_that_knows_them() {
+    let ((old, _), new) = (furnished(), Gallery::new());
+    old.world.cli().app("blog").ok("process set web --scheduler shop");
+    let tags = [("reserved-for", "builds"), ("reserved-fallback", "true"), ("disk", "ssd")];
+    for (world, host, tags) in [(&old.world, "big", &tags[..]), (&old.world, "gone", &tags), (&new.world, "big", &[])] {
+        crate::host::add(&world.store, host, tags);
+    }
+    let path = format!("/backup?format={STORE_FORMAT}");
+    let backup = Backup::read(old.world.client.request(&Method::Get, &path, &[], Body::None).unwrap());
+    let for_released = serde_json::to_string(&Backup::read(download(&old.world)).objects).unwrap();
+    assert!(!for_released.contains("reserved-for") && !for_released.contains("scheduler_name"));
+
+    let [warning] = &backup.restore(&new)[..] else { panic!("not one warning") };
+    has(warning, &["gone was reserved", "reserved-for=builds"]);
+    let Host { tags: restored, .. } = HOSTS.get(&new.world.store, &["big"]).unwrap().unwrap().value;
+    assert_eq!(restored, crate::world::map(&tags[..2]));
+    let schedulers = new.world.client.call(&endpoints::SCHEDULERS, &["blog"], &()).unwrap();
+    assert_eq!(json!(schedulers.processes), json!({ "web": "shop" }));
+}
+
+#[test]
+fn deployment_of_a_process_on_each_host_does_not_wait_for_a_reserved_one() {
+    let world = World::new();
+    crate::host::add(&world.store, "big", &[("reserved-for", "builds")]);
+    world.app("blog");
+    let new = endpoints::NewRelease {
+        app_id: "blog".into(),
+        artifacts: world.release("blog", &["web"], &[]).artifacts.iter().map(ToString::to_string).collect(),
+        processes: [("web".parse().unwrap(), types::app::ProcessSpec { omni: true, ..Default::default() })].into(),
+        ..Default::default()
+    };
+    let release = world.client.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap();
+    assert_eq!(world.ended(&world.deploy("blog", &release).unwrap()).status, types::app::DeploymentStatus::Complete);
+    world.wait_up("blog", &release, 1);
+    has(&world.cli().app("blog").fails("volume create data --host big"), &["host_reserved"]);
+}
