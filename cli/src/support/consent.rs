@@ -13,8 +13,15 @@ use types::{ApiError, Fault};
 use crate::support::{input, term};
 
 /// The commands that need `--yes` without a terminal, and that do not check it themselves.
-const STRICT: [&str; 6] =
-    ["project releases", "project rollback", "route visitors", "route proxies", "user strict", "user reset"];
+const STRICT: [&str; 7] = [
+    "process hand-back",
+    "project releases",
+    "project rollback",
+    "route visitors",
+    "route proxies",
+    "user strict",
+    "user reset",
+];
 
 /// Whether a command, such as `route visitors`, refuses to do harm without a terminal and without `--yes`. A test requires that of
 /// every command that no release had.

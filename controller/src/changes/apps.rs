@@ -73,7 +73,7 @@ pub(crate) fn hide(controller: &Controller, change: Change, app: &App) -> Result
         let error = Fault::PartOfPlatform.error(format!("app {} is a part of the platform", app.name));
         return Err(error.hint("`slipway host stop --purge` removes all of the platform"));
     }
-    super::formations::schedulers::check_unused(store, &app)?;
+    let change = super::formations::schedulers::retire(store, change, &app)?;
     let id = app.id.as_str();
     if TRASH.get(store, &[id])?.is_some() {
         let text = format!("app {} is still being undeleted", app.name);

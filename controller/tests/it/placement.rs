@@ -29,7 +29,7 @@ fn only_the_cluster_names_a_scheduler_and_an_admin_of_either_app_hands_back() {
     let release = running(&world, "shop");
     world.app("placer");
     let (root, owner) = (world.cli().app("shop"), world.cli_as(Role::AppAdmin, &["shop", "placer"]).app("shop"));
-    has(&owner.fails("process set web --scheduler placer"), &["forbidden"]);
+    has(&owner.fails("process set web --scheduler placer"), &["role_too_small"]);
     has(&root.fails("process set web --scheduler nobody"), &["nobody"]);
     has(&root.fails("process set wbe --scheduler placer"), &["wbe"]);
     has(&root.fails("process set web --scheduler shop"), &["would be a scheduler and have one"]);
@@ -42,14 +42,20 @@ fn only_the_cluster_names_a_scheduler_and_an_admin_of_either_app_hands_back() {
     assert_eq!(world.jobs("shop").iter().filter(|job| job.state == "up").count(), 1);
     has(
         &world.cli_as(Role::AppDeploy, &["shop"]).app("shop").fails("process set web --scheduler default"),
-        &["forbidden"],
+        &["role_too_small"],
     );
     world.cli_as(Role::AppAdmin, &["shop"]).app("shop").ok("process set web --scheduler default");
     world.wait_up("shop", &release, 2);
 
     root.ok("process set web --scheduler placer");
     has(&world.cli_as(Role::AppAdmin, &["placer"]).app("placer").ok("process hand-back"), &["shop/web"]);
-    world.cli().ok("delete placer --yes");
+
+    // An app in the trash does not keep its scheduler, and comes back without it.
+    root.ok("process set web --scheduler placer");
+    for words in ["delete shop --yes", "delete placer --yes", "undelete shop"] {
+        world.cli().ok(words);
+    }
+    world.wait_up("shop", &release, 2);
 }
 
 #[test]

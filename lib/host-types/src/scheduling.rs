@@ -20,6 +20,7 @@ pub const ASSIGNMENTS_MAX: usize = 1_000;
 
 /// A process type whose hosts a custom scheduler chooses. It holds for every release.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SchedulerAssignment")]
 pub struct Assignment {
     /// The app's id.
     pub app: AppId,

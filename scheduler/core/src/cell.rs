@@ -320,6 +320,11 @@ impl Cell {
         self.ended.ended_ms(app, job)
     }
 
+    /// The job that has ended last among those of a group's process type in other releases.
+    pub(crate) fn last_of_other_release(&self, key: &GroupKey) -> Option<&JobId> {
+        self.ended.last_of_other_release(key)
+    }
+
     /// The claims of a group.
     pub fn members(&self, key: &GroupKey) -> impl Iterator<Item = &ClaimEntry> + use<'_> {
         self.group_ix(key).into_iter().flat_map(|ix| &self.group(ix).members).map(|ix| self.claim_at(*ix))

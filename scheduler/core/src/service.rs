@@ -24,7 +24,7 @@ use crate::{crash, custom};
 mod assigned;
 mod succession;
 
-use assigned::Spot;
+use assigned::Destination;
 
 type Troubles = BTreeMap<(AppId, ReleaseId), BTreeMap<ProcessType, ProcessCondition>>;
 
@@ -236,8 +236,8 @@ fn total(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64,
     if have == count && members.leaving.is_empty() && members.lost.is_empty() {
         if assigned::assignment(draft, target).is_none() {
             rebalance(draft, target, want, revision, &members.active);
-        } else if let Some((spot, job)) = assigned::next_move(draft, &target.key, want, &members.active) {
-            let steps = place(draft, target, want, revision, spot, (Why::Moves(job), None));
+        } else if let Some((destination, job)) = assigned::next_move(draft, &target.key, want, &members.active) {
+            let steps = place(draft, target, want, revision, destination, (Why::Moves(job), None));
             draft.propose(steps);
         }
     }
@@ -340,19 +340,22 @@ fn fill(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64, 
         let restart = if restarts.len() >= missing - n || why.replaces().is_none() { restarts.pop() } else { None };
         let found = if is_assigned {
             let crashed = if why.replaces().is_none() { restart.as_ref().map(|(job, _)| job) } else { None };
-            assigned::find(draft, &target.key, want, crashed, &gap)
+            match assigned::find(draft, &target.key, want, crashed, &gap) {
+                Ok(None) if n == 0 => Ok(assigned::last_resort(draft, &target.key, want).map(Destination::from)),
+                found => found,
+            }
         } else {
             placement::choose(draft, &want.template, &counts).map(|host| Some(host.into()))
         };
         match found {
-            Ok(Some(spot)) => {
-                counts.add(draft.cell, spot.host);
-                gap.has_chosen |= spot.choice.is_some();
+            Ok(Some(destination)) => {
+                counts.add(draft.cell, destination.host);
+                gap.has_chosen |= destination.choice.is_some();
                 let mut steps = Vec::new();
                 if let Some(claim) = lost_claim.filter(|claim| !succession::may_return(draft, claim)) {
                     steps.extend(end_lost(draft, claim).unwrap_or_default());
                 }
-                steps.extend(place(draft, target, want, revision, spot, (why, restart)));
+                steps.extend(place(draft, target, want, revision, destination, (why, restart)));
                 draft.propose(steps);
             }
             Ok(None) => gap.unchosen += 1,
@@ -426,11 +429,11 @@ fn place(
     target: &Target<'_>,
     want: &Want,
     revision: u64,
-    spot: Spot<'_>,
+    destination: Destination<'_>,
     cause: Cause,
 ) -> Vec<Step> {
     let (why, restart) = cause;
-    let Spot { host, choice } = spot;
+    let Destination { host, choice } = destination;
     let chosen_by = choice.and(assigned::assignment(draft, target)).map(|assignment| assigned::name(draft, assignment));
     let spec = draft.take(host, &want.template.spec);
     let spec = numbered(draft, &target.key, spec, &why);

@@ -145,10 +145,19 @@ pub(crate) fn hand_back(controller: &Controller, caller: &Caller, scheduler: &Ap
     Ok(handed)
 }
 
-/// Refuse the deletion of an app that others need as their scheduler.
-pub(crate) fn check_unused(store: &StoreClient, app: &App) -> Result<(), ApiError> {
+/// Refuse the deletion of an app that others need as their scheduler. Apps in the trash lose it, and come back with the built-in one.
+pub(crate) fn retire(store: &StoreClient, change: Change, app: &App) -> Result<Change, ApiError> {
+    let mut own = all(store)?;
+    own.retain(|one| one.scheduler == app.id);
     let scheduled = scheduled_by(store, &app.id)?;
-    let Some(first) = scheduled.first() else { return Ok(()) };
+    let first = match scheduled.first() {
+        None if own.len() <= HAND_BACK_BATCH => {
+            let key = |one: &Assignment| ASSIGNMENTS.key(&[one.app.as_str(), one.process_type.as_str()]);
+            return Ok(own.iter().fold(change, |change, one| change.with(|txn| txn.delete(&key(one)))));
+        }
+        None => "apps in the trash",
+        Some(first) => first,
+    };
     let more = if scheduled.len() > 1 { format!(" and {} more", scheduled.len() - 1) } else { String::new() };
     let error = Fault::Conflict.error(format!("app {} is the scheduler of {first}{more}", app.name));
     Err(error.hint(format!("first run `slipway process hand-back --app {}`", app.name)))

@@ -92,6 +92,11 @@ impl Ended {
         self.apps.get(app)?.keys().find(|(_, other)| other == job).map(|(ended_ms, _)| *ended_ms)
     }
 
+    pub(super) fn last_of_other_release(&self, key: &GroupKey) -> Option<&JobId> {
+        let is_other = |record: &Record| record.process_type == key.process_type && record.release != key.release;
+        self.apps.get(&key.app)?.iter().rfind(|(_, record)| is_other(record)).map(|((_, job), _)| job)
+    }
+
     pub(super) fn crashes(&self, key: &GroupKey) -> Crashes {
         let mut crashes = Crashes::default();
         for ((ended_ms, _), record) in self.apps.get(&key.app).into_iter().flatten() {

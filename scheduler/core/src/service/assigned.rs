@@ -21,15 +21,15 @@ use crate::placement::{self, Counts};
 
 /// The host of a new job.
 #[derive(Clone, Copy)]
-pub(super) struct Spot<'a> {
+pub(super) struct Destination<'a> {
     pub(super) host: HostIx,
     /// The custom scheduler's choice, with its revision.
     pub(super) choice: Option<&'a (u64, Choice)>,
 }
 
-impl From<HostIx> for Spot<'_> {
+impl From<HostIx> for Destination<'_> {
     fn from(host: HostIx) -> Self {
-        Spot { host, choice: None }
+        Destination { host, choice: None }
     }
 }
 
@@ -61,7 +61,7 @@ pub(super) fn find<'a>(
     want: &Want,
     crashed: Option<&JobId>,
     gap: &Gap,
-) -> Result<Option<Spot<'a>>, String> {
+) -> Result<Option<Destination<'a>>, String> {
     if let Some(host) = crashed.and_then(|job| former_host(draft, &key.app, job))
         && placement::accepts(draft, &want.template, host).is_ok()
     {
@@ -75,7 +75,7 @@ pub(super) fn find<'a>(
         && !draft.answered.contains(&choice.job)
         && let Ok(host) = custom::check_host(draft, key, want, choice)
     {
-        return Ok(Some(Spot { host, choice: Some(stored) }));
+        return Ok(Some(Destination { host, choice: Some(stored) }));
     }
     if placement::eligible(draft, &want.template).is_empty() {
         // This makes room by preemption, or says why it cannot.
@@ -84,7 +84,22 @@ pub(super) fn find<'a>(
     Ok(None)
 }
 
-/// The host of a job that has just crashed.
+/// The host of the job that a deployment has stopped first, if the process type has none left and its scheduler stays silent.
+pub(super) fn last_resort(draft: &Draft<'_>, key: &GroupKey, want: &Want) -> Option<HostIx> {
+    let cell = draft.cell;
+    let condition = cell.trouble(&key.app, key.release.as_ref()?)?.processes.get(&key.process_type)?;
+    let since_ms = condition.scheduler.as_ref().filter(|scheduler| scheduler.waiting > 0)?.since_ms;
+    let waited = Duration::from_millis(draft.desired.wall_ms(draft.now).saturating_sub(since_ms));
+    let mut groups = cell.groups_of(&key.app).iter().map(|ix| cell.group(*ix));
+    let has_job = groups.any(|group| group.key.process_type == key.process_type && !group.members.is_empty());
+    if waited < CHOICE_WAIT || has_job {
+        return None;
+    }
+    let host = former_host(draft, &key.app, cell.last_of_other_release(key)?)?;
+    placement::accepts(draft, &want.template, host).is_ok().then_some(host)
+}
+
+/// The host of a job that has just ended.
 fn former_host(draft: &Draft<'_>, app: &AppId, job: &JobId) -> Option<HostIx> {
     // Without a record, this plan is the one that ends it.
     let age_ms = draft.cell.ended_ms(app, job).map_or(0, |at| draft.desired.wall_ms(draft.now).saturating_sub(at));
@@ -100,12 +115,12 @@ pub(super) fn next_move<'a>(
     key: &GroupKey,
     want: &Want,
     active: &[&ClaimEntry],
-) -> Option<(Spot<'a>, JobId)> {
+) -> Option<(Destination<'a>, JobId)> {
     let stored @ (_, choice) = draft.desired.schedulers.choice(key)?;
     let job = choice.replaces.clone()?;
     custom::check_move(draft, choice, want, active).ok()?;
     let host = custom::check_host(draft, key, want, choice).ok()?;
-    Some((Spot { host, choice: Some(stored) }, job))
+    Some((Destination { host, choice: Some(stored) }, job))
 }
 
 /// The jobs of a group that are moving: their successors on other hosts are starting or up.
