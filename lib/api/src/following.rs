@@ -161,17 +161,28 @@ impl Following {
         }
         if over && self.log.is_none() {
             self.command = Command::Over;
+            // A busy host can be silent for longer than `QUIET`. A stream that does not follow ends when it is complete.
+            let rest = self.request_log(&command.job, "false").into_iter().flatten().map_while(Result::ok);
+            for line in rest.skip(self.lines) {
+                self.lines += 1;
+                events.push(DeploymentEvent::Line(line));
+            }
         }
         events
     }
 
-    /// The log of the command's job from where it was read up to. There is none before a host has the job.
-    fn open(&self, job: &str) -> Option<LineReader<LogMessage>> {
+    /// The log of the command's job from its start. There is none before a host has the job.
+    fn request_log(&self, job: &str, follow: &str) -> Option<LineReader<LogMessage>> {
         let app = self.now.app.as_str();
         let placed = self.controller.call(&endpoints::JOB, &[app, job], &()).ok()?;
         placed.host_id.as_ref()?;
-        let query = [("job_id", job), ("follow", "true"), ("lines", "10000"), ("stream_types", "stdout,stderr")];
-        let mut log = self.controller.lines(&endpoints::LOG, &[app], &query, &()).ok()?;
+        let query = [("job_id", job), ("follow", follow), ("lines", "10000"), ("stream_types", "stdout,stderr")];
+        self.controller.lines(&endpoints::LOG, &[app], &query, &()).ok()
+    }
+
+    /// The log of the command's job from where it was read up to.
+    fn open(&self, job: &str) -> Option<LineReader<LogMessage>> {
+        let mut log = self.request_log(job, "true")?;
         for _ in 0..self.lines {
             let Ok(Polled::Item(_)) = log.next_within(QUIET) else { break };
         }
