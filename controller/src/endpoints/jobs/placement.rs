@@ -30,7 +30,9 @@ pub(crate) fn why(controller: &Controller, call: &Call) -> Result<Vec<Decision>,
     let ended = ENDED.list(&controller.store, &[app.id.as_str()])?.0;
     let ended: Vec<EndedJob> = ended.into_iter().map(|row| row.value).collect();
     let mut told = Vec::new();
-    if let Some(job) = meant.first().filter(|_| meant.iter().all(|job| job.host_id.is_some())) {
+    if let Some(job) = meant.first()
+        && meant.iter().all(|job| job.host_id.is_some())
+    {
         told.extend(scheduler_is_down(controller, &app.id, &job.process_type)?);
     }
     for job in meant {
