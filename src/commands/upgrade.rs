@@ -15,6 +15,7 @@ use types::{ApiError, Digest, Fault, HostId};
 use crate::host_config::HostConfig as _;
 
 mod cluster;
+mod losses;
 mod plan;
 mod release;
 mod resume;
@@ -78,6 +79,7 @@ pub(crate) fn upgrade(context: &Context, options: &Options) -> Result<()> {
         return status(context, &cluster);
     }
     if options.prepare_downgrade {
+        losses::warn(&cluster.store, 0)?;
         cluster.unshare(DOWNGRADE_BY_HAND)?;
         term::out("Earlier versions can read the store for the next 24 hours");
         return Ok(());
@@ -90,48 +92,46 @@ pub(crate) fn upgrade(context: &Context, options: &Options) -> Result<()> {
         let running = seen.hosts.iter().filter_map(|(host, state)| Some((host, &state.as_ref()?.running)));
         resume::check_builds(unfinished, running)?;
     }
-    let mut upgrade =
-        if options.rollback {
-            let upgrade = rollback(latest, &seen)?;
-            if upgrade.earlier_format < types::host::VISITORS_FORMAT
-                && !options.force
-                && let Some(loss) = cluster.loss_of_guards()?
-            {
-                bail!(refusal(loss).hint(
-                    "give each of their routes a login or a password, or remove it; then repeat this with --force"
-                ));
-            }
-            upgrade
-        } else if let Some(source) = &options.source {
-            let states = reachable(&seen)?;
-            if unfinished.is_none() {
-                check_health(&seen, options.force)?;
-            }
-            let hosts = stage(&cluster, source, options, &states, latest.as_ref())?;
-            let keeps_format = unfinished.as_ref().is_none_or(|unfinished| unfinished.keeps_format)
-                && api::releases::all_hosts_read_shared(&cluster.store)?;
-            let formats = api::cell::HOSTS.select(&cluster.store, |row| Some(row.value.store_format))?.into_iter();
-            let earlier_format = formats.chain(unfinished.as_ref().map(|one| one.earlier_format)).min().unwrap_or(0);
-            let upgrade = resume::choose(hosts, unfinished, options.force, os::clock::wall().unix_millis())?;
-            let upgrade = Upgrade { keeps_format, earlier_format, ..upgrade };
-            if options.dry_run {
-                term::out("Verified on every host; nothing was installed");
-                return Ok(());
-            }
-            upgrade
-        } else if let Some(unfinished) = unfinished {
-            term::step(&format!("Continuing the {}", if unfinished.is_rollback { "rollback" } else { "upgrade" }));
-            unfinished
-        } else {
-            check_one_version(&reachable(&seen)?)?;
+    let mut upgrade = if options.rollback {
+        let upgrade = rollback(latest, &seen)?;
+        if !options.force {
+            losses::refuse(&cluster.store, upgrade.earlier_format)?;
+        }
+        upgrade
+    } else if let Some(source) = &options.source {
+        let states = reachable(&seen)?;
+        if unfinished.is_none() {
             check_health(&seen, options.force)?;
-            Upgrade::default()
-        };
+        }
+        let hosts = stage(&cluster, source, options, &states, latest.as_ref())?;
+        let keeps_format = unfinished.as_ref().is_none_or(|unfinished| unfinished.keeps_format)
+            && api::releases::all_hosts_read_shared(&cluster.store)?;
+        let formats = api::cell::HOSTS.select(&cluster.store, |row| Some(row.value.store_format))?.into_iter();
+        let earlier_format = formats.chain(unfinished.as_ref().map(|one| one.earlier_format)).min().unwrap_or(0);
+        let upgrade = resume::choose(hosts, unfinished, options.force, os::clock::wall().unix_millis())?;
+        let upgrade = Upgrade { keeps_format, earlier_format, ..upgrade };
+        if options.dry_run {
+            term::out("Verified on every host; nothing was installed");
+            return Ok(());
+        }
+        upgrade
+    } else if let Some(unfinished) = unfinished {
+        term::step(&format!("Continuing the {}", if unfinished.is_rollback { "rollback" } else { "upgrade" }));
+        unfinished
+    } else {
+        check_one_version(&reachable(&seen)?)?;
+        check_health(&seen, options.force)?;
+        Upgrade::default()
+    };
     if options.force {
         upgrade.ignored.extend(seen.problems.keys().cloned());
     }
     let is_older = |change: &HostChange| release::is_older(&change.to.version, &change.from.version);
-    if if upgrade.is_rollback { !upgrade.keeps_format } else { upgrade.hosts.iter().any(is_older) } {
+    let is_downgrade = !upgrade.is_rollback && upgrade.hosts.iter().any(is_older);
+    if upgrade.is_rollback || is_downgrade {
+        losses::warn(&cluster.store, if is_downgrade { 0 } else { upgrade.earlier_format })?;
+    }
+    if is_downgrade || (upgrade.is_rollback && !upgrade.keeps_format) {
         cluster.unshare(UNTIL_RECORDED)?;
     }
     rollout::run(&cluster, &lock, upgrade, &seen, Duration::from_secs(options.timeout.into()))

@@ -44,24 +44,8 @@ impl Cluster {
         Cluster { config, store }
     }
 
-    /// The apps and routes that a version without their guards would open, in a sentence.
-    pub(super) fn loss_of_guards(&self) -> Result<Option<String>> {
-        let private = api::objects::APPS
-            .select(&self.store, |row| (!row.value.visitors.is_default()).then(|| row.value.name.to_string()))?;
-        let listed = api::objects::ROUTES
-            .select(&self.store, |row| row.value.policy.needs_visitors_format().then(|| row.value.to_string()))?;
-        let names = [private, listed].concat().join(", ");
-        let text = format!(
-            "a version without `slipway route visitors` makes these less private, by admitting everybody: {names:.500}"
-        );
-        Ok((!names.is_empty()).then_some(text))
-    }
-
     /// Rewrites the releases for a version that reads only whole ones, and keeps them so for some time.
     pub(super) fn unshare(&self, time: Duration) -> Result<()> {
-        if let Some(loss) = self.loss_of_guards()? {
-            cli::support::term::note(&format!("warning: {loss}"));
-        }
         let until_ms = os::clock::wall().unix_millis() + time.as_secs() * 1_000;
         if api::releases::RELEASE_BASES.count(&self.store, &[])? > 0 {
             cli::support::term::step("Rewriting the releases for the earlier version");

@@ -218,4 +218,15 @@ fn prepared_downgrade_leaves_releases_that_earlier_versions_read() {
     let app = host.controller().call(&api::controller::APP, &["shop"], &()).unwrap();
     let own = whole().unwrap().into_iter().filter(|row| row.value.app_id == app.id);
     assert_eq!(own.count(), before.as_array().unwrap().len() + 1);
+
+    let _ = host.slipway(&["host", "tags", "host1", "reserved-for=app:shop"]).ok();
+    let warned = host.slipway(&["upgrade", "--prepare-downgrade"]).stderr;
+    assert!(warned.contains("puts any job on these hosts: host1"), "{warned}");
+    let build = host.json(&["upgrade", "--status"])["hosts"][0]["running"].clone();
+    let hosts = serde_json::from_value(serde_json::json!([{ "host": "host1", "from": build, "to": build }])).unwrap();
+    let earlier_format = types::host::PLACEMENT_FORMAT - 1;
+    let latest = api::upgrade::Upgrade { hosts, earlier_format, ..Default::default() };
+    let _ = api::upgrade::UPGRADE.put(&store, &[api::objects::LATEST], &latest, None).unwrap();
+    let refused = host.slipway(&["upgrade", "--rollback"]).failed();
+    assert!(refused.contains("these hosts: host1") && refused.contains("reserved-for=`"), "{refused}");
 }
