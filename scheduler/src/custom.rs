@@ -66,6 +66,7 @@ impl Mirror {
                 changes.iter().filter_map(feed::changed).for_each(|change| state.view.apply(now, change));
             }
         }
+        state.view.desired.set_wall(now, os::clock::wall().unix_millis());
         self.changed.notify_all();
     }
 }
@@ -166,10 +167,7 @@ impl Api {
         };
         let state = self.wait(os::clock::now().after(ANSWER_WAIT), is_answered);
         if !is_answered(&state) {
-            let error = ApiError::retryable(
-                Code::Unavailable,
-                "the built-in scheduler has not answered; the job may still start",
-            );
+            let error = ApiError::retryable(Code::Unavailable, "the job is not placed yet, and may still start");
             return Err(error.hint("read the state again"));
         }
         if state.view.cell.claim(&choice.job).is_some() || state.view.cell.has_ended(&choice.app, &choice.job) {

@@ -325,6 +325,11 @@ impl Cell {
         self.ended.last_of_other_release(key)
     }
 
+    /// The time of a group's last crash on a host that was not that host's fault, in Unix milliseconds.
+    pub(crate) fn crashed_on(&self, key: &GroupKey, host: &HostId) -> Option<u64> {
+        self.ended.crashed_on(key, host)
+    }
+
     /// The claims of a group.
     pub fn members(&self, key: &GroupKey) -> impl Iterator<Item = &ClaimEntry> + use<'_> {
         self.group_ix(key).into_iter().flat_map(|ix| &self.group(ix).members).map(|ix| self.claim_at(*ix))

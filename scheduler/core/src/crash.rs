@@ -4,8 +4,9 @@ use core::time::Duration;
 
 use stdx::Instant;
 
-use crate::cell::Crashes;
-use crate::limits::{FREE_RESTARTS, HOST_FAULT_WAIT_MAX, RESTART_WAIT_MAX};
+use crate::cell::{Crashes, GroupKey, HostIx};
+use crate::draft::Draft;
+use crate::limits::{FREE_RESTARTS, HOST_FAULT_WAIT_MAX, RESTART_WAIT_MAX, STABLE_AFTER};
 
 /// The wait after the last of `crashes` in a group of `wanted` jobs. Ten jobs that crash once are one round, not ten.
 pub(crate) fn wait(crashes: Crashes, wanted: u32) -> Duration {
@@ -18,6 +19,13 @@ pub(crate) fn wait(crashes: Crashes, wanted: u32) -> Duration {
 /// When the next restart is due.
 pub(crate) fn due(crashes: Crashes, wanted: u32) -> Instant {
     crashes.last.map_or(Instant::START, |last| last.after(wait(crashes, wanted)))
+}
+
+/// The time until which no running job of a group moves to a host, because another has crashed there.
+pub(crate) fn shuns_until(draft: &Draft<'_>, key: &GroupKey, host: HostIx) -> Option<Instant> {
+    let crashed_ms = draft.cell.crashed_on(key, &draft.cell.host(host).id)?;
+    let age = Duration::from_millis(draft.desired.wall_ms(draft.now).saturating_sub(crashed_ms));
+    (age < STABLE_AFTER).then(|| draft.now.after(STABLE_AFTER.saturating_sub(age)))
 }
 
 #[cfg(test)]

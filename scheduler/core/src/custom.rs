@@ -19,7 +19,7 @@ use crate::cell::{Availability, ClaimEntry, GroupKey, HostEntry, HostIx, Phase, 
 use crate::desired::{Formation, Spread, Want};
 use crate::draft::Draft;
 use crate::plan::{Action, Step, Why};
-use crate::{View, placement};
+use crate::{View, crash, placement};
 
 type Key = (AppId, ProcessType);
 
@@ -139,7 +139,8 @@ pub fn state(view: &View, revision: u64, scheduler: &AppId, now: Instant) -> Res
     hosts.sort_by(|one, other| one.id.cmp(&other.id));
     let mut seen = Vec::new();
     for Process { id, key, formation, want, waiting } in processes(view, scheduler) {
-        let eligible = placement::eligible(&draft, &want.template);
+        let mut eligible = placement::eligible(&draft, &want.template, waiting > 0);
+        eligible.retain(|ix| waiting > 0 || crash::shuns_until(&draft, &key, *ix).is_none());
         let mut hosts = Vec::from_iter(eligible.into_iter().map(|ix| view.cell.host(ix).id.clone()));
         hosts.sort();
         let mut jobs = Vec::from_iter(services(view, &key).map(|claim| seen_job(view, claim)));
@@ -204,7 +205,7 @@ pub fn admit(
     check_scheduler(view, scheduler)?;
     let found = processes(view, scheduler).into_iter().find(|process| process.id == request.process);
     let Process { key, want, waiting, .. } = found.ok_or_else(|| ApiError::not_found("process", &request.process))?;
-    let choice = Choice {
+    let mut choice = Choice {
         app: key.app.clone(),
         release: key.release.clone().expect("a formation has a release"),
         process_type: key.process_type.clone(),
@@ -223,10 +224,14 @@ pub fn admit(
             }
             check_move(&draft, &choice, want, &staying)?;
         }
-        None if waiting == 0 => return Err(Fault::Conflict.error("no job of this process waits for a host")),
+        None if waiting == 0 => return Err(conflict("no job of this process waits for a host")),
         None => {}
     }
-    check_host(&draft, &key, want, &choice)?;
+    let host = check_host(&draft, &key, want, &choice)?;
+    if placement::victims(&draft, &want.template, host).is_some() {
+        // The jobs that stop for this one change the host's.
+        choice.revision = None;
+    }
     Ok(choice)
 }
 
@@ -236,14 +241,19 @@ pub(crate) fn check_host(draft: &Draft<'_>, key: &GroupKey, want: &Want, choice:
     let id = choice.job.host();
     let ix = id.as_ref().and_then(|id| cell.host_ix(id)).filter(|ix| cell.host(*ix).record.is_some());
     let ix = ix.ok_or_else(|| ApiError::not_found("host", id.as_ref().map_or("", |id| id.as_str())))?;
-    if let Some(reason) = placement::objection(draft, &want.template, ix) {
-        return Err(Fault::Conflict.error(reason));
+    let is_move = choice.replaces.is_some();
+    if let Some(reason) = placement::objection(draft, &want.template, ix, !is_move) {
+        return Err(conflict(reason));
+    }
+    if is_move && let Some(until) = crash::shuns_until(draft, key, ix) {
+        let (host, left_s) = (&cell.host(ix).id, until.since(draft.now).as_secs());
+        return Err(conflict(format!("a job of this process has crashed on {host}; none moves there for {left_s} s")));
     }
     if let Some(revision) = choice.revision
         && (cell.host(ix).ledger_revision > revision || cell.members(key).any(|claim| claim.revision > revision))
     {
         let text = format!("the jobs of this host or process have changed since revision {revision}");
-        return Err(Fault::Conflict.error(text).hint("read the state again"));
+        return Err(conflict(text));
     }
     Ok(ix)
 }
@@ -257,15 +267,19 @@ pub(crate) fn check_move(
 ) -> Result<(), ApiError> {
     let serves = |claim: &&ClaimEntry| claim.phase == Phase::Up && draft.cell.host(claim.host).is_present();
     let Some(claim) = staying.iter().find(|claim| choice.replaces.as_ref() == Some(&claim.job)) else {
-        return Err(Fault::Conflict.error("the job is stopping already"));
+        return Err(conflict("the job is stopping already"));
     };
     if staying.len() != want.count as usize || !staying.iter().all(serves) {
-        return Err(Fault::Conflict.error("a job moves only while all jobs of its process are up, and one at a time"));
+        return Err(conflict("a job moves only while all jobs of its process are up, and one at a time"));
     }
     if claim.job.host() == choice.job.host() {
-        return Err(Fault::Conflict.error("the job is on that host already"));
+        return Err(conflict("the job is on that host already"));
     }
     Ok(())
+}
+
+fn conflict(text: impl Into<String>) -> ApiError {
+    Fault::Conflict.error(text.into()).hint("read the state again")
 }
 
 /// The step that deletes a choice.

@@ -25,7 +25,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) rng: &'a mut Rng,
     /// The `DYNO` numbers in use, of the groups that this plan has placed jobs of.
     pub(crate) dyno_numbers: BTreeMap<crate::cell::GroupKey, BTreeSet<u32>>,
-    /// The new jobs of the choices that this plan carries out.
+    /// The new jobs of the choices that this plan carries out, or makes room for.
     pub(crate) answered: BTreeSet<JobId>,
     /// By host number.
     taken: Vec<Capacity>,

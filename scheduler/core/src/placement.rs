@@ -203,23 +203,29 @@ pub(crate) fn choose(draft: &mut Draft<'_>, template: &Template, counts: &Counts
     fallback.ok_or_else(|| refusal.to_string())
 }
 
-/// The hosts among which a custom scheduler can choose for one more job.
-pub(crate) fn eligible(draft: &Draft<'_>, template: &Template) -> Vec<HostIx> {
+/// The hosts among which a custom scheduler can choose for one more job, with the fallbacks of [`choose`] in its order.
+pub(crate) fn eligible(draft: &Draft<'_>, template: &Template, may_preempt: bool) -> Vec<HostIx> {
     if volumes::blockage(draft, &template.spec).is_some() {
         return Vec::new();
     }
     let hosts = draft.cell.zones().values().flatten().copied();
-    let fit = Vec::from_iter(hosts.filter(|ix| obstacle(draft, template, *ix).is_none()));
-    if fit.is_empty() { Vec::from_iter(unfit_with_capacity(draft, template, &Counts::default())) } else { fit }
+    let mut found = Vec::from_iter(hosts.clone().filter(|ix| obstacle(draft, template, *ix).is_none()));
+    if found.is_empty() && may_preempt {
+        found.extend(hosts.filter(|ix| victims(draft, template, *ix).is_some()));
+    }
+    if found.is_empty() {
+        found.extend(unfit_with_capacity(draft, template, &Counts::default()));
+    }
+    found
 }
 
 /// The reason why a host is not [`eligible`], if it is not.
-pub(crate) fn objection(draft: &Draft<'_>, template: &Template, ix: HostIx) -> Option<String> {
+pub(crate) fn objection(draft: &Draft<'_>, template: &Template, ix: HostIx, may_preempt: bool) -> Option<String> {
     if let Some(reason) = volumes::blockage(draft, &template.spec) {
         return Some(reason);
     }
     let obstacle = obstacle(draft, template, ix)?;
-    if eligible(draft, template).contains(&ix) {
+    if eligible(draft, template, may_preempt).contains(&ix) {
         return None;
     }
     Some(alloc::format!("{} {}", draft.cell.host(ix).id, obstacle.told()))
@@ -263,43 +269,15 @@ pub(crate) fn accepts(draft: &Draft<'_>, template: &Template, host: HostIx) -> R
 /// that needs the fewest stops, or `only`. Stops nothing if jobs that are already stopping will free enough. Returns whether
 /// there will be capacity.
 pub(crate) fn preempt(draft: &mut Draft<'_>, template: &Template, only: Option<HostIx>) -> bool {
-    let (need, priority) = (need(&template.spec.resources), template.spec.priority);
     let cell = draft.cell;
     let mut best: Option<(usize, u64, Vec<ClaimIx>)> = None;
     for ix in cell.zones().values().flatten().copied().filter(|ix| only.is_none_or(|only| only == *ix)) {
-        let host = cell.host(ix);
-        // Preemption helps only if capacity is the host's sole obstacle.
-        if !matches!(obstacle(draft, template, ix), Some(Obstacle::Memory { .. } | Obstacle::Cpu | Obstacle::Jobs)) {
-            continue;
-        }
-        let mut held = draft.held(ix);
-        let fits = |held| {
-            let left = subtract(host.capacity(), held);
-            need.memory_bytes <= left.memory_bytes && need.cpu_milli <= left.cpu_milli && need.jobs <= left.jobs
-        };
-        let mut lesser: Vec<(ClaimIx, &ClaimEntry)> = Vec::new();
-        for ix in &host.members {
-            let claim = cell.claim_at(*ix);
-            if claim.stop.is_some() {
-                held = subtract(held, claim.held);
-            } else if claim.priority > priority && !draft.is_stopped(&claim.job) {
-                lesser.push((*ix, claim));
-            }
-        }
-        if fits(held) {
+        let Some(victims) = victims(draft, template, ix) else { continue };
+        if victims.is_empty() {
             return true;
         }
-        lesser.sort_by_key(|(_, claim)| core::cmp::Reverse((claim.priority, claim.created_ms)));
-        let mut victims = Vec::new();
-        for (ix, claim) in lesser {
-            if fits(held) {
-                break;
-            }
-            held = subtract(held, claim.held);
-            victims.push(ix);
-        }
         let rank = (victims.len(), draft.rng.next_u64());
-        if fits(held) && best.as_ref().is_none_or(|(count, lot, _)| rank < (*count, *lot)) {
+        if best.as_ref().is_none_or(|(count, lot, _)| rank < (*count, *lot)) {
             best = Some((rank.0, rank.1, victims));
         }
     }
@@ -308,6 +286,40 @@ pub(crate) fn preempt(draft: &mut Draft<'_>, template: &Template, only: Option<H
         draft.stop(cell.claim_at(ix), StopOrder::Drain, Why::Preempted(template.spec.app.clone()));
     }
     true
+}
+
+/// The lesser jobs that must stop before a job fits on a host, if capacity is that host's sole obstacle and they free enough. Those
+/// that are stopping already are not among them.
+pub(crate) fn victims(draft: &Draft<'_>, template: &Template, ix: HostIx) -> Option<Vec<ClaimIx>> {
+    if !matches!(obstacle(draft, template, ix), Some(Obstacle::Memory { .. } | Obstacle::Cpu | Obstacle::Jobs)) {
+        return None;
+    }
+    let (host, need) = (draft.cell.host(ix), need(&template.spec.resources));
+    let fits = |held| {
+        let left = subtract(host.capacity(), held);
+        need.memory_bytes <= left.memory_bytes && need.cpu_milli <= left.cpu_milli && need.jobs <= left.jobs
+    };
+    let mut held = draft.held(ix);
+    let mut lesser: Vec<(ClaimIx, &ClaimEntry)> = Vec::new();
+    for ix in &host.members {
+        let claim = draft.cell.claim_at(*ix);
+        if claim.stop.is_some() {
+            held = subtract(held, claim.held);
+        } else if claim.priority > template.spec.priority && !draft.is_stopped(&claim.job) {
+            lesser.push((*ix, claim));
+        }
+    }
+    lesser.sort_by_key(|(_, claim)| core::cmp::Reverse((claim.priority, claim.created_ms)));
+    let mut victims = Vec::new();
+    for (ix, claim) in lesser {
+        if fits(held) {
+            break;
+        }
+        held = subtract(held, claim.held);
+        victims.push(ix);
+    }
+    let is_kept = is_kept_for_others(draft, &template.spec.app, ix, subtract(host.capacity(), held).jobs);
+    (fits(held) && !is_kept).then_some(victims)
 }
 
 fn best_of(

@@ -233,7 +233,7 @@ fn total(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: u64,
         }
     }
     let gap = fill(draft, target, want, revision, members);
-    if have == count && members.leaving.is_empty() && members.lost.is_empty() {
+    if have == count && members.leaving.is_empty() && members.lost.is_empty() && members.crashed.is_empty() {
         if assigned::assignment(draft, target).is_none() {
             rebalance(draft, target, want, revision, &members.active);
         } else if let Some((destination, job)) = assigned::next_move(draft, &target.key, want, &members.active) {
@@ -281,6 +281,7 @@ fn rebalance(draft: &mut Draft<'_>, target: &Target<'_>, want: &Want, revision: 
         }
         let host = cell.host(ix);
         let due = host.recovered().map_or(host.since(), |at| at.max(host.since())).after(REBALANCE_AFTER);
+        let due = crash::shuns_until(draft, &target.key, ix).map_or(due, |until| until.max(due));
         if draft.now < due {
             draft.wake_at(due, &target.key.app);
         } else if emptiest.is_none_or(|(least, _)| has < least) {

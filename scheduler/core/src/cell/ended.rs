@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use host_types::host::{ENDED_PER_APP_MAX, EndCause, EndedJob};
 use host_types::job::DownReason;
-use host_types::{AppId, Fault, JobId, ProcessType, ReleaseId};
+use host_types::{AppId, Fault, HostId, JobId, ProcessType, ReleaseId};
 use stdx::Instant;
 
 use super::claims::GroupKey;
@@ -105,6 +105,14 @@ impl Ended {
             }
         }
         crashes
+    }
+
+    pub(super) fn crashed_on(&self, key: &GroupKey, host: &HostId) -> Option<u64> {
+        let is_own = |record: &Record| record.release == key.release && record.process_type == key.process_type;
+        let last = self.apps.get(&key.app)?.iter().rfind(|((_, job), record)| {
+            record.crash && record.host_fault.is_none() && is_own(record) && job.host().as_ref() == Some(host)
+        });
+        last.map(|((ended_ms, _), _)| *ended_ms)
     }
 
     /// Oldest first.

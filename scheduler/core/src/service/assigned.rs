@@ -54,7 +54,7 @@ pub(super) fn name(draft: &Draft<'_>, assignment: &Assignment) -> AppName {
 /// The host for a missing job, or `None` while its scheduler has chosen none. The restart of `crashed` needs no choice.
 ///
 /// # Errors
-/// The reason why no host can take the job.
+/// The reason why no host can take the job now. Lesser jobs are preempted only on a host that the scheduler has chosen.
 pub(super) fn find<'a>(
     draft: &mut Draft<'a>,
     key: &GroupKey,
@@ -75,10 +75,16 @@ pub(super) fn find<'a>(
         && !draft.answered.contains(&choice.job)
         && let Ok(host) = custom::check_host(draft, key, want, choice)
     {
+        if placement::preempt(draft, &want.template, Some(host)) {
+            // The choice stays open until the room is free. A lesser job would take that room before a new choice came.
+            draft.answered.insert(choice.job.clone());
+            let host = &draft.cell.host(host).id;
+            return Err(Fault::NoCapacity.stamp(&format!("other jobs are stopping on {host} to make room")));
+        }
         return Ok(Some(Destination { host, choice: Some(stored) }));
     }
-    if placement::eligible(draft, &want.template).is_empty() {
-        // This makes room by preemption, or says why it cannot.
+    if placement::eligible(draft, &want.template, true).is_empty() {
+        // No host has room and none can get it, so this only finds the reason.
         placement::choose(draft, &want.template, &Counts::default())?;
     }
     Ok(None)
