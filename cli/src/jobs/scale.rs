@@ -115,6 +115,9 @@ pub(crate) fn scale(context: &Context, args: &Scale) -> Result<()> {
         }
     }
     scale.notes.iter().for_each(|note| term::note(note));
+    if scale.new_processes.values().all(|count| *count == 0) {
+        super::scheduler::warn_of_stop(&controller, &app)?;
+    }
     for (kind, rule) in
         app.autoscale.iter().filter(|(kind, _)| request.new_processes.get(*kind).is_some_and(|count| *count > 0))
     {

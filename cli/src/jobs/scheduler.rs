@@ -40,12 +40,24 @@ pub(super) fn set(context: &Context, controller: &Client, (app, kind): (&App, &P
             app.name
         ));
     } else if is_first {
-        term::note(&format!("jobs of {name} that lack the scheduler's socket are replaced now"));
+        term::note(&format!("{name} gets the scheduler's socket; any of its jobs that lacks it is replaced"));
     }
     if context.format == Format::Json {
         return term::json(&schedulers);
     }
     term::out(&format!("{name} chooses the hosts of new {kind} jobs; running jobs stay where they are"));
+    Ok(())
+}
+
+/// Warn if other apps depend on one that has been scaled to no jobs.
+pub(super) fn warn_of_stop(controller: &Client, app: &App) -> Result<()> {
+    let schedules = of_app(controller, app)?.schedules.join(", ");
+    if !schedules.is_empty() {
+        term::note(&format!(
+            "warning: without {0}, new jobs of {schedules} wait for a host; `slipway process hand-back --app {0}` gives them to the built-in scheduler",
+            app.name
+        ));
+    }
     Ok(())
 }
 

@@ -68,6 +68,19 @@ pub(crate) fn put_spec(
     Ok(change.with(|txn| WANTED.put_in(cell::FORMATIONS.put_in(txn, &id, spec), &id, &wanted)))
 }
 
+/// Give the cell an app's new name, which its next jobs and the schedulers show. A formation without jobs gets it with its next count.
+pub(crate) fn rename(store: &StoreClient, mut change: Change, app: &App) -> Result<Change, ApiError> {
+    for row in cell::FORMATIONS.list(store, &[app.id.as_str()])?.0 {
+        let mut spec = row.value;
+        if spec.processes.values().any(|want| want.count > 0) {
+            spec.app_name = app.name.clone();
+            spec.processes.values_mut().for_each(|want| want.template.spec.app_name = app.name.clone());
+            change = change.with(|txn| cell::FORMATIONS.put_in(txn, &[app.id.as_str(), spec.release.as_str()], &spec));
+        }
+    }
+    Ok(change)
+}
+
 /// Have the jobs of a deployment's new release compared with those that they replace.
 pub(crate) fn compare_with_old(spec: &mut FormationSpec, deployment: &Deployment) {
     let services = spec.processes.values_mut().filter_map(|want| want.template.spec.service.as_mut());

@@ -12,7 +12,9 @@ use types::host::{Host, STORE_FORMAT};
 
 use crate::backups::{Backup, download, furnished};
 use crate::images::Gallery;
+use crate::permissions::token;
 use crate::world::cli::has;
+use crate::world::dashboard::in_own_network;
 use crate::world::{LIMIT, World};
 
 fn running(world: &World, name: &str) -> Release {
@@ -59,6 +61,32 @@ fn only_the_cluster_names_a_scheduler_and_an_admin_of_either_app_hands_back() {
 }
 
 #[test]
+fn scheduler_is_judged_by_its_jobs_and_by_all_of_its_apps() {
+    let world = World::new();
+    let releases = ["shop", "blog", "placer"].map(|name| running(&world, name));
+    let [shop, blog] = ["shop", "blog"].map(|name| world.cli().app(name));
+    for app in [&shop, &blog] {
+        app.ok("process set web --scheduler placer");
+    }
+    wait_until("the scheduler's new job", LIMIT, || {
+        let claims = api::cell::CLAIMS.select(&world.store, |row| Some(row.value.spec)).unwrap();
+        claims.iter().filter(|spec| spec.app_name.as_str() == "placer").all(|spec| spec.is_scheduler).then_some(())
+    });
+    world.wait_up("placer", &releases[2], 1);
+
+    // Another app's job has waited for too long.
+    world.set_formation("blog", &releases[1], &[("web", 2)]).unwrap();
+    wait_until("the report", LIMIT, || blog.ok("why web").contains("has chosen no host").then_some(()));
+    shop.ok("deployments set strategy=one-down-one-up");
+    has(&shop.fails("env set A=1"), &["stops jobs first", "scheduler_silent"]);
+
+    shop.ok("rename store");
+    let names = api::cell::FORMATIONS.select(&world.store, |row| Some(row.value.app_name.to_string())).unwrap();
+    assert!(names.contains(&"store".to_owned()) && !names.contains(&"shop".to_owned()), "{names:?}");
+    has(&world.cli().app("placer").run("scale web=0").stderr, &["new jobs of blog/web, store/web wait"]);
+}
+
+#[test]
 fn backup_has_schedulers_and_reservations_only_for_a_client_that_knows_them() {
     let ((old, _), new) = (furnished(), Gallery::new());
     old.world.cli().app("blog").ok("process set web --scheduler shop");
@@ -94,4 +122,19 @@ fn deployment_of_a_process_on_each_host_does_not_wait_for_a_reserved_one() {
     assert_eq!(world.ended(&world.deploy("blog", &release).unwrap()).status, types::app::DeploymentStatus::Complete);
     world.wait_up("blog", &release, 1);
     has(&world.cli().app("blog").fails("volume create data --host big"), &["host_reserved"]);
+}
+
+#[test]
+fn dashboard_names_a_scheduler_and_the_apps_of_a_reserved_host() {
+    in_own_network(|| {
+        let world = World::new();
+        running(&world, "shop");
+        let placer = world.app("placer");
+        world.cli().app("shop").ok("process set web --scheduler placer");
+        crate::host::add(&world.store, "big", &[("reserved-for", &format!("builds,app:{}", placer.id))]);
+        let dashboard = world.dashboard();
+        let browser = dashboard.sign_in(&token(&world, "operator", Role::ClusterAdmin, &[]));
+        has(&browser.get("/apps/shop").body, &["placed by placer"]);
+        has(&browser.get("/hosts/big").body, &["builds,app:placer"]);
+    });
 }

@@ -74,6 +74,7 @@ pub(super) fn overview(request: &Request<'_>) -> Result<Value, ApiError> {
     data["history"] = history;
     data["conditions"] = request.of_app(&endpoints::APP_CONDITIONS)?;
     data["host_loss"] = request.reused("host-loss", || request.of_app(&endpoints::APP_HOST_LOSS));
+    data["schedulers"] = request.reused("schedulers", || request.of_app(&endpoints::SCHEDULERS));
     data["operations"] = request.of_app(&endpoints::OPERATIONS)?;
     data["build"] = request.of_app(&endpoints::BUILDS)?[0].clone();
     data["counts"] = formation.transpose()?.flatten().unwrap_or_default()["processes"].clone();

@@ -3,6 +3,7 @@
 use api::controller as endpoints;
 use serde_json::{Value, json};
 use types::ApiError;
+use types::reservation::{APP_PREFIX, RESERVED_FOR};
 
 use super::app::{graphs, history_query, items, job_rows};
 use crate::core::github;
@@ -13,6 +14,15 @@ pub(super) fn host(request: &Request<'_>) -> Result<Value, ApiError> {
     let name = request.param(0);
     let hosts = items(request.get(&endpoints::HOSTS, &[], &[])?);
     let host = hosts.iter().find(|host| host["id"] == name).ok_or_else(|| ApiError::not_found("host", name))?;
+    let mut host = host.clone();
+    if let Some(purposes) = host["tags"][RESERVED_FOR].as_str() {
+        let named = |word: &str| {
+            let app = request.get(&endpoints::APP, &[word.strip_prefix(APP_PREFIX)?], &[]).ok()?;
+            Some(format!("{APP_PREFIX}{}", app["name"].as_str()?))
+        };
+        let words = purposes.split(',').map(|word| named(word).unwrap_or_else(|| word.to_owned()));
+        host["tags"][RESERVED_FOR] = Vec::from_iter(words).join(",").into();
+    }
     let history = request.reused("history", || {
         let query = [&history_query(request)[..], &[("host", name)]].concat();
         Ok(graphs(&request.api.call_query(&endpoints::CLUSTER_METRICS, &[], &query, &())?))

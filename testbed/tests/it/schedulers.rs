@@ -117,6 +117,8 @@ fn cluster_custom_scheduler_reaches_only_its_own_jobs_and_is_named_when_it_is_do
     let (hosts, [dear, cheap, _]) = cluster();
     let host = &hosts.hosts[0];
     let (before, of_other) = (ids(host, "shop"), jobs(host, "other"));
+    let says_down = || run(host, "shop", "info").contains("its scheduler placer is down");
+    assert!(!says_down());
     for job in ids(host, "placer") {
         run(host, "placer", &format!("kill {job}"));
     }
@@ -124,6 +126,7 @@ fn cluster_custom_scheduler_reaches_only_its_own_jobs_and_is_named_when_it_is_do
     wait_until("`why` to name the scheduler", TIMEOUT, || {
         run(host, "shop", "why web").contains("the app placer, has no job that is up").then_some(())
     });
+    assert!(says_down());
     let refused = host.slipway(&["--app", "shop", "rollback", "--strategy", "one-down-one-up"]).failed();
     assert!(refused.contains("stops jobs first") && refused.contains("scheduler_silent"), "{refused}");
     let refused = host.slipway(&["delete", "placer", "--yes"]).failed();

@@ -61,7 +61,7 @@ impl fmt::Display for Waiting {
         match self {
             Waiting::Up { process_type, up, wanted, blocked: 0 } => write!(f, "{process_type}: {up} of {wanted} up"),
             Waiting::Up { process_type, up, wanted, blocked } => {
-                write!(f, "{process_type}: {up} of {wanted} up, no host has capacity for {blocked}")
+                write!(f, "{process_type}: {up} of {wanted} up, {blocked} without a host")
             }
             Waiting::Down { process_type, left, wanted } => {
                 write!(f, "{process_type}: {left} jobs still running, {wanted} expected")

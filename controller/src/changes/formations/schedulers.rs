@@ -2,12 +2,12 @@
 //!
 //! An assignment is no part of a release, so handing back needs no deployment, and a rollback does not undo it.
 
-use api::cell::{ASSIGNMENTS, TROUBLE};
+use api::cell::{ASSIGNMENTS, FORMATIONS, TROUBLE};
 use api::controller::{self as endpoints, AppSchedulers, Restored};
 use store_client::StoreClient;
 use types::app::{App, Strategy};
 use types::scheduling::{ASSIGNMENTS_MAX, Assignment, BUILT_IN};
-use types::{ApiError, AppId, Fault, ProcessType};
+use types::{ApiError, AppId, AppName, Fault, ProcessType};
 
 use crate::records::change::{Caller, Change, json};
 use crate::records::cluster::hosts;
@@ -83,7 +83,8 @@ fn put(store: &StoreClient, app: &AppId, process_type: &ProcessType, scheduler: 
     // After the loss of its host, a scheduler must start without the help of one.
     let rule = "a scheduler's own jobs are placed by the built-in scheduler";
     if app.id == scheduler.id || all.iter().any(|one| one.scheduler == app.id) {
-        return Err(Fault::Conflict.error(format!("{} would be a scheduler and have one; {rule}", app.name)));
+        let error = Fault::Conflict.error(format!("{} would be a scheduler and have one; {rule}", app.name));
+        return Err(error.hint("run the scheduler as an app of its own"));
     }
     if let Some(own) = all.iter().find(|one| one.app == scheduler.id) {
         let error = Fault::Conflict.error(format!("{} has a custom scheduler itself; {rule}", scheduler.name));
@@ -168,11 +169,17 @@ pub(crate) fn check_strategy(store: &StoreClient, app: &App, strategy: Strategy)
     if !matches!(strategy, Strategy::OneDownOneUp | Strategy::LeaderLast) {
         return Ok(());
     }
-    for (kind, condition) in TROUBLE.list(store, &[app.id.as_str()])?.0.iter().flat_map(|row| &row.value.processes) {
-        if let Some(scheduler) = condition.scheduler.as_ref().filter(|one| one.is_down || condition.blocked > 0) {
+    let formations = FORMATIONS.list(store, &[app.id.as_str()])?.0;
+    for Assignment { process_type: kind, scheduler, .. } in
+        ASSIGNMENTS.list(store, &[app.id.as_str()])?.0.into_iter().map(|row| row.value)
+    {
+        // A job with a volume returns to that host without a choice.
+        let mut wants = formations.iter().filter_map(|row| row.value.processes.get(&kind));
+        let needs_choice =
+            wants.any(|want| want.count > 0 && want.template.spec.volumes.iter().all(|mount| mount.each_host));
+        if needs_choice && let Some(name) = silent(store, &scheduler)? {
             let text = format!(
-                "this strategy stops jobs first, and the scheduler of {kind}, the app {}, places no new ones",
-                scheduler.name
+                "this strategy stops jobs first, and the scheduler of {kind}, the app {name}, places no new ones"
             );
             let hint =
                 format!("`slipway process set {kind} --scheduler {BUILT_IN} --app {}` hands them back", app.name);
@@ -180,6 +187,23 @@ pub(crate) fn check_strategy(store: &StoreClient, app: &App, strategy: Strategy)
         }
     }
     Ok(())
+}
+
+/// The name of a scheduler if it is down, or has left a job of any app waiting for too long.
+fn silent(store: &StoreClient, scheduler: &AppId) -> Result<Option<AppName>, ApiError> {
+    let mut assigned = all(store)?;
+    assigned.retain(|one| one.scheduler == *scheduler);
+    for trouble in TROUBLE.select(store, |row| Some(row.value))? {
+        for assignment in assigned.iter().filter(|one| one.app == trouble.app) {
+            if let Some(process) = trouble.processes.get(&assignment.process_type)
+                && let Some(seen) = &process.scheduler
+                && (seen.is_down || process.blocked > 0)
+            {
+                return Ok(Some(seen.name.clone()));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// Restore an assignment, unless the process type has one.

@@ -11,8 +11,8 @@ use crate::changes::routes::quota;
 use crate::records::apps::{self, names};
 use crate::records::change::Caller;
 use crate::records::change::{Change, json, now_text};
-use crate::records::routes;
 use crate::records::state::Controller;
+use crate::records::{formations, routes};
 
 /// The most routes that move with a name. Each takes several operations of the one transaction.
 const ROUTES_MAX: usize = 12;
@@ -41,6 +41,7 @@ pub(crate) fn rename(controller: &Controller, call: &Call, request: &AppRename) 
             .with(|txn| apps::put(txn, &app).delete(&APP_NAMES.key(&[old.name.as_str()])))
             .with(|txn| APP_NAMES.put_in(txn, &[name.as_str()], &app.id))
             .tell(Some(&app.id), "app", app.id.as_str(), json(&app));
+        let change = formations::rename(&controller.store, change, &app)?;
         Ok((move_routes(controller, call, change, &old, &app, request.keep_url)?, app))
     })?;
     log::info!(app:% = app.name, id:% = app.id; "app renamed");

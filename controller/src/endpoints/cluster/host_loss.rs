@@ -18,6 +18,7 @@ use types::{ApiError, AppName, Fault, HostId, ProcessType};
 
 use crate::changes::volume_moves::with_siblings;
 use crate::changes::{standbys, stray_data};
+use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{permissions, resources};
 
@@ -123,9 +124,11 @@ fn scheduler(
     kind: &ProcessType,
 ) -> Result<Option<(AppName, Vec<HostId>)>, ApiError> {
     let Some(row) = ASSIGNMENTS.get(&controller.store, &[app.id.as_str(), kind.as_str()])? else { return Ok(None) };
-    let jobs = controller.view.claims(&controller.store, &row.value.scheduler)?;
+    let jobs = controller.view.jobs(&controller.store, &row.value.scheduler)?;
     let up = jobs.iter().filter(|job| job.state == types::job::JobState::Up.word());
-    Ok(Some((row.value.scheduler_name, up.filter_map(|job| job.host_id.clone()).collect())))
+    let name =
+        find_app_by_id(&controller.store, &row.value.scheduler)?.map_or(row.value.scheduler_name, |app| app.value.name);
+    Ok(Some((name, up.filter_map(|job| job.host_id.clone()).collect())))
 }
 
 fn parts(

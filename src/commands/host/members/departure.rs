@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
-use api::cell::{CLAIMS, HOSTS, PRESENCE};
+use api::cell::{CLAIMS, HOSTS, PRESENCE, TROUBLE};
 use api::controller::VolumeMove;
 use api::objects::VOLUME_MOVES;
 use cli::support::term;
@@ -86,7 +86,7 @@ impl Drain<'_> {
             claim.spec.volumes.iter().any(|mount| holdings.iter().any(|one| one.volume == mount.volume))
         };
         let jobs = claims(self.store, self.host, |claim| !is_router(claim) && !follows(claim))?;
-        let mut left = Left { jobs, ..Left::default() };
+        let mut left = Left { delays: self.blocked(&jobs)?, jobs, ..Left::default() };
         for holding in &holdings {
             let name = &holding.name;
             let latest = moves.iter().find(|row| row.value.volumes.contains(&holding.volume));
@@ -101,6 +101,23 @@ impl Drain<'_> {
             }
         }
         Ok(left)
+    }
+
+    /// The reasons why the successors of the host's jobs have no host.
+    fn blocked(&self, jobs: &[String]) -> Result<Vec<String>> {
+        let mut found = Vec::new();
+        let troubles = if jobs.is_empty() { Vec::new() } else { TROUBLE.select(self.store, |row| Some(row.value))? };
+        let claims = if troubles.is_empty() { Vec::new() } else { CLAIMS.list(self.store, &[self.host])?.0 };
+        for spec in claims.iter().map(|row| &row.value.spec) {
+            let trouble =
+                troubles.iter().find(|one| one.app == spec.app && Some(&one.release) == spec.release.as_ref());
+            if let Some(process) =
+                trouble.and_then(|one| one.processes.get(&spec.process_type)).filter(|one| one.blocked > 0)
+            {
+                found.push(format!("{}/{} is delayed: {}", spec.app_name, spec.process_type, process.reason));
+            }
+        }
+        Ok(found)
     }
 
     /// The reason why a volume will not leave by itself, if there is one.
@@ -172,9 +189,7 @@ pub(super) fn follow(store: &StoreClient, host: &str) -> Result<()> {
             return Err(failure(host, &left).into());
         }
         if now >= report_at {
-            term::note(&format!(
-                "still waiting for: {waiting}; `slipway status` lists jobs that no other host can take"
-            ));
+            term::note(&format!("still waiting for: {waiting}"));
             report_at = now.after(SLOW * 3);
         }
     }
