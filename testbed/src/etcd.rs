@@ -16,6 +16,15 @@ const MEMBERS: usize = 3;
 /// The name and password of the user who may do everything.
 const LOGIN: (&str, &str) = ("root", "let me in");
 
+/// With logins on, etcd's JSON API refuses a client certificate that has a common name.
+const MAKE_KEYS: &str = "new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+    $new -subj /CN=ca -keyout ca.key -out ca.pem
+    for name in member client; do
+        $new -subj /O=$name -keyout $name.key -out $name.pem -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:false \
+            -addext subjectAltName=IP:198.19.253.1,IP:198.19.253.2,IP:198.19.253.3
+    done
+    openssl genrsa -traditional -out jwt.key; openssl rsa -in jwt.key -pubout -out jwt.pub";
+
 /// The client port of the next cluster. Its members talk to one another on the port above.
 static PORT: AtomicU16 = AtomicU16::new(2379);
 
@@ -25,6 +34,7 @@ pub struct Etcd {
     members: Mutex<Vec<Option<Child>>>,
     port: u16,
     flags: Vec<String>,
+    is_secured: bool,
     dir: TempDir,
     gateway: Arc<Gateway>,
 }
@@ -46,9 +56,27 @@ impl Etcd {
     /// If etcd is not installed.
     #[must_use]
     pub fn start(flags: &[&str]) -> Arc<Etcd> {
+        Etcd::start_as(false, flags)
+    }
+
+    /// Start one that also requires TLS with a client certificate, and whose tokens are JWTs that expire after seconds.
+    ///
+    /// # Panics
+    /// If etcd is not installed.
+    #[must_use]
+    pub fn start_secured() -> Arc<Etcd> {
+        let tokens = "--auth-token=jwt,pub-key=jwt.pub,priv-key=jwt.key,sign-method=RS256,ttl=15s";
+        let tls = ["--cert-file=member.pem", "--key-file=member.key", "--trusted-ca-file=ca.pem", "--client-cert-auth"];
+        Etcd::start_as(true, &[&tls[..], &[tokens]].concat())
+    }
+
+    fn start_as(is_secured: bool, flags: &[&str]) -> Arc<Etcd> {
         let (port, flags) = (PORT.fetch_add(2, Ordering::Relaxed), flags.iter().map(ToString::to_string).collect());
         let members = Mutex::new((0..MEMBERS).map(|_| None).collect());
-        let etcd = Etcd { members, port, flags, dir: TempDir::new("etcd"), gateway: Gateway::shared() };
+        let etcd = Etcd { members, port, flags, is_secured, dir: TempDir::new("etcd"), gateway: Gateway::shared() };
+        if is_secured {
+            let _ = shell::run(Command::new("sh").args(["-ec", MAKE_KEYS]).current_dir(etcd.dir.path())).ok();
+        }
         for member in 0..MEMBERS {
             let _ = etcd.gateway.ip(&["addr", "replace", &address(member), "dev", "lo"]).ok();
         }
@@ -69,7 +97,7 @@ impl Etcd {
     pub fn boot(&self, member: usize) {
         let peer = |member: usize| format!("http://{}:{}", address(member), self.port + 1);
         let all = Vec::from_iter((0..MEMBERS).map(|member| format!("e{member}={}", peer(member))));
-        let (client, peer) = (format!("http://{}", self.client(member)), peer(member));
+        let (client, peer) = (format!("{}://{}", self.scheme(), self.client(member)), peer(member));
         let log =
             File::options().create(true).append(true).open(self.dir.path().join(format!("e{member}.log"))).unwrap();
         let mut command = self.gateway.command("etcd");
@@ -79,7 +107,7 @@ impl Etcd {
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         command.arg("--data-dir").arg(self.dir.path().join(format!("e{member}"))).args(&self.flags);
-        command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        command.current_dir(self.dir.path()).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         self.members.lock().unwrap()[member] = Some(command.spawn().unwrap());
     }
 
@@ -89,6 +117,10 @@ impl Etcd {
         format!("{}:{}", address(member), self.port)
     }
 
+    fn scheme(&self) -> &'static str {
+        if self.is_secured { "https" } else { "http" }
+    }
+
     fn clients(&self) -> String {
         Vec::from_iter((0..MEMBERS).map(|member| self.client(member))).join(",")
     }
@@ -96,12 +128,21 @@ impl Etcd {
     /// The value of `--store` for a cluster whose keys begin with `/NAME/`.
     #[must_use]
     pub fn url(&self, name: &str) -> String {
-        format!("etcd+http://{}?login={}&prefix=/{name}", self.clients(), self.dir.path().join("login").display())
+        let dir = self.dir.path().display();
+        let tls = if self.is_secured {
+            format!("&ca={dir}/ca.pem&cert={dir}/client.pem&key={dir}/client.key")
+        } else {
+            String::new()
+        };
+        format!("etcd+{}://{}?login={dir}/login{tls}&prefix=/{name}", self.scheme(), self.clients())
     }
 
     fn anonymous(&self) -> Command {
         let mut command = self.gateway.command("etcdctl");
         command.args(["--endpoints", &self.clients()]).env("ETCDCTL_API", "3");
+        if self.is_secured {
+            command.args(["--cacert=ca.pem", "--cert=client.pem", "--key=client.key"]).current_dir(self.dir.path());
+        }
         command
     }
 

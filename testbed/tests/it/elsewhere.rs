@@ -28,7 +28,7 @@ fn jobs(host: &Cluster, app: &str) -> BTreeSet<String> {
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
 fn cluster_on_etcd_loses_no_request_and_no_job_with_a_member() {
-    let etcd = Etcd::start(&[]);
+    let etcd = Etcd::start_secured();
     let mut hosts = Hosts::start_with(&[on(&etcd), on(&etcd), on(&etcd)]);
     let host = &hosts.hosts[0];
     let _ = release_app(host, "shop");
