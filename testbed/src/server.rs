@@ -12,6 +12,7 @@ mod container;
 pub mod first_url;
 pub mod journey;
 mod laptop;
+pub mod vagrant;
 mod vm;
 
 pub use container::{Container, Init};

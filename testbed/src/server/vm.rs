@@ -40,25 +40,7 @@ impl<'a> Vm<'a> {
     /// If it does not boot.
     #[must_use]
     pub fn boot(dir: &Path, system: System, binary: &Path, laptop: &'a Laptop) -> Vm<'a> {
-        let root = dir.join("root");
-        if !root.exists() {
-            let name = format!("{system:?}").to_lowercase();
-            say(&format!("making the root file system of {name}"));
-            std::fs::create_dir_all(dir).unwrap();
-            let _ = sh(
-                "sh",
-                &["-c", include_str!("image.sh"), "image.sh", root.to_str().unwrap(), SERVER_V4, SERVER_V6, &name],
-            )
-            .ok();
-        }
-        super::stage_releases(binary, &root.join("srv"));
-        if system == System::Arm64 {
-            // A host does not run under the emulation of single programs, so the guest makes all its layers.
-            std::fs::create_dir_all(root.join("srv/stack")).unwrap();
-        } else {
-            say("downloading the package's dependencies and making stack layers, outside the guest");
-            fill_caches(&root, system);
-        }
+        let root = prepare_root(dir, system, binary);
         std::fs::create_dir_all(root.join("root/.ssh")).unwrap();
         let _ = std::fs::copy(laptop.path(".ssh/id_ed25519.pub"), root.join("root/.ssh/authorized_keys")).unwrap();
         let disk = dir.join("disk");
@@ -89,6 +71,30 @@ impl<'a> Vm<'a> {
             self.boot_id().filter(|id| id != earlier)
         });
     }
+}
+
+/// The root file system in `dir`, with the releases of `binary` and the stack layers in its `/srv`.
+pub(super) fn prepare_root(dir: &Path, system: System, binary: &Path) -> PathBuf {
+    let root = dir.join("root");
+    if !root.exists() {
+        let name = format!("{system:?}").to_lowercase();
+        say(&format!("making the root file system of {name}"));
+        std::fs::create_dir_all(dir).unwrap();
+        let _ = sh(
+            "sh",
+            &["-c", include_str!("image.sh"), "image.sh", root.to_str().unwrap(), SERVER_V4, SERVER_V6, &name],
+        )
+        .ok();
+    }
+    super::stage_releases(binary, &root.join("srv"));
+    if system == System::Arm64 {
+        // A host does not run under the emulation of single programs, so the guest makes all its layers.
+        std::fs::create_dir_all(root.join("srv/stack")).unwrap();
+    } else {
+        say("downloading the package's dependencies and making stack layers, outside the guest");
+        fill_caches(&root, system);
+    }
+    root
 }
 
 /// Install the package in a throwaway view of `root`, and keep the downloaded packages and the stack layers that its host makes.
