@@ -16,6 +16,7 @@ pub mod barrier;
 pub mod certificates;
 pub mod controller;
 pub mod dashboard;
+pub mod dumps;
 pub mod encryption;
 pub mod entry;
 pub mod following;

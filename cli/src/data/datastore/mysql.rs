@@ -59,7 +59,7 @@ pub(crate) fn mysql(context: &Context, args: Mysql) -> Result<ExitCode> {
         return done;
     }
     let chosen = Chosen::find(context, Kind::Mysql, args.which)?;
-    let logged_in = |script: &str| format!("{}{script}", include_str!("mysql/login.sh"));
+    let logged_in = |script: &str| format!("{}{script}", api::dumps::MYSQL_LOGIN);
     match verb {
         MysqlVerb::Console(passed) => {
             return chosen.client(&logged_in("mariadb --defaults-file=/tmp/login.cnf --database=app"), passed);
@@ -69,7 +69,7 @@ pub(crate) fn mysql(context: &Context, args: Mysql) -> Result<ExitCode> {
             Err(crate::support::failure::invalid("the client's arguments apply to a dump, not to a backup").into())
         }
         MysqlVerb::Restore { load, passed } => {
-            return chosen.load_with(&logged_in(include_str!("mysql/restore.sh")), &load, passed);
+            return chosen.load_with(&logged_in(api::dumps::MYSQL_RESTORE), &load, passed);
         }
         MysqlVerb::Rollback(args) => chosen.rollback(&args),
         MysqlVerb::Top { kill: Some(id) } => chosen.end_session(id),

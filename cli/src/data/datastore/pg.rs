@@ -249,8 +249,7 @@ fn restore(chosen: &Chosen<'_>, consent: Consent, passed: Passed) -> Result<Exit
         term::note(&format!("using the server's own pg_restore, because the newest is unavailable: {error:#}"));
         None
     });
-    let script = [include_str!("pg/plain_dump.sh"), include_str!("restore.sh").trim_end()].concat();
-    chosen.client_on(clients, &script, passed)
+    chosen.client_on(clients, api::dumps::POSTGRES_RESTORE.trim_end(), passed)
 }
 
 fn upgrade(chosen: &Chosen<'_>, args: &Upgrade) -> Result<()> {

@@ -54,7 +54,7 @@ pub(crate) fn redis(context: &Context, args: Redis) -> Result<ExitCode> {
         RedisVerb::Dump => return chosen.dump_with(DUMP, no_arguments),
         RedisVerb::Restore(load) => {
             let port = Passed { args: vec![api::datastore::STATUS_PORT.to_string()] };
-            return chosen.load_with(include_str!("redis/restore.sh"), &load, port);
+            return chosen.load_with(api::dumps::REDIS_RESTORE, &load, port);
         }
         RedisVerb::Rollback(args) => chosen.rollback(&args),
         RedisVerb::Upgrade => chosen.update(None),

@@ -5,6 +5,7 @@
 
 use api::cell::ONEOFFS;
 use api::controller::Job;
+use api::dumps::REDIS_PAGE;
 use controller_core::compose::{DataCopy, Member};
 use store_client::{Repeat, Txn};
 use types::datastore::Kind;
@@ -17,7 +18,6 @@ use crate::records::state::Controller;
 
 /// Its arguments are the engine, the name of the variable with the resource's URL, [`REDIS_PAGE`], and the server's command line.
 const SCRIPT: &str = include_str!("copy.sh");
-const REDIS_PAGE: &str = include_str!("copy.lua");
 
 fn uuid(member: &Member) -> Option<String> {
     Some(uuid_of(&format!("{}/copy", member.database().filter(|_| member.awaits_copy())?.1.id)))

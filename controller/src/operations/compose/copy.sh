@@ -1,6 +1,6 @@
 #!/bin/sh
 # Starts a database server, and copies its database to a managed resource.
-# Arguments: the engine, the variable with the resource's URL, the text of copy.lua, and the server's command line.
+# Arguments: the engine, the variable with the resource's URL, the text of redis_page.lua, and the server's command line.
 set -eu
 
 # The value of a variable. An image may lack printenv.
