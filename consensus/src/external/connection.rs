@@ -189,7 +189,10 @@ impl Connection<'_> {
             };
             reason = format!("{}: {reason}", self.members.remotes[member].addresses());
             self.upstream = None;
-            self.members.leave(member);
+            // Every other connection would follow to the next member.
+            if failure != Failure::TokenExpired {
+                self.members.leave(member);
+            }
             if failure == Failure::Unknown && !kind.is_repeatable() {
                 return Err(Denial::new(14, &format!("etcdserver: request timed out, possibly due to {reason}")));
             }

@@ -183,8 +183,10 @@ pub(super) fn response(kind: Kind, body: Vec<u8>, prefix: &Prefix) -> Result<Vec
 /// The meaning of an error of etcd for the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// It has had no effect, and may succeed on another member or with a new token.
+    /// It has had no effect, and may succeed on another member.
     NotDone,
+    /// It has had no effect, and may succeed with a new token. The member is healthy.
+    TokenExpired,
     /// It may have had an effect.
     Unknown,
     /// The client gets the error as it is.
@@ -193,16 +195,14 @@ pub(super) enum Failure {
 
 /// The message of an error response, and its meaning. Streams and versions of etcd have it in different places.
 pub(super) fn failure(status: u16, body: &[u8]) -> (String, Failure) {
-    const NOT_DONE: [&str; 4] = [
-        "etcdserver: no leader",
-        "raft proposal dropped",
-        "etcdserver: revision of auth store is old",
-        "etcdserver: rpc not supported for learner",
-    ];
+    const NOT_DONE: [&str; 3] =
+        ["etcdserver: no leader", "raft proposal dropped", "etcdserver: rpc not supported for learner"];
     let reply: Value = serde_json::from_slice(body).unwrap_or_default();
     let message = reply["message"].as_str().or(reply["error"]["message"].as_str());
     let message = message.map_or_else(|| format!("HTTP status {status}"), str::to_owned);
-    let failure = if status == 401 || NOT_DONE.iter().any(|known| message.starts_with(known)) {
+    let failure = if status == 401 || message.starts_with("etcdserver: revision of auth store is old") {
+        Failure::TokenExpired
+    } else if NOT_DONE.iter().any(|known| message.starts_with(known)) {
         Failure::NotDone
     } else if matches!(status, 502..=504) || message.contains("context deadline exceeded") {
         Failure::Unknown

@@ -94,7 +94,7 @@ fn only_a_refusal_before_any_effect_is_not_done() {
     let meaning = |status, body: Value| failure(status, body.to_string().as_bytes()).1;
     assert_eq!(meaning(503, json!({ "message": "etcdserver: no leader" })), Failure::NotDone);
     assert_eq!(meaning(503, json!({ "error": { "message": "etcdserver: no leader" } })), Failure::NotDone);
-    assert_eq!(meaning(401, json!({ "message": "etcdserver: invalid auth token" })), Failure::NotDone);
+    assert_eq!(meaning(401, json!({ "message": "etcdserver: invalid auth token" })), Failure::TokenExpired);
     assert_eq!(meaning(503, json!({ "message": "etcdserver: request timed out" })), Failure::Unknown);
     assert_eq!(meaning(500, json!({ "message": "context deadline exceeded" })), Failure::Unknown);
     assert_eq!(meaning(429, json!({ "message": "etcdserver: mvcc: database space exceeded" })), Failure::Final);

@@ -70,14 +70,15 @@ impl Login {
         };
         let (ours, theirs) = os::stream::pair()?;
         let (requests, answers) = (theirs.try_clone()?, far.try_clone()?);
+        let sent = token.clone();
         os::thread::spawn("store-login", move || {
             // Both sides end together; the caller reads an end and says what it lost.
-            let _ = add_token(requests, &far, &token);
+            let _ = add_token(requests, &far, &sent);
             let _ = far.shutdown(Side::Both);
         })?;
         let login = Arc::clone(self);
         os::thread::spawn("store-login", move || {
-            let _ = login.carry_answers(&answers, &theirs);
+            let _ = login.carry_answers(&answers, &theirs, &token);
             let _ = theirs.shutdown(Side::Both);
         })?;
         Ok(ours)
@@ -114,7 +115,9 @@ impl Login {
     }
 
     /// Responses pass unchanged. One that rejects the token closes the connection, and the next connection logs in again.
-    fn carry_answers(&self, mut from: &LocalStream, mut to: &LocalStream) -> io::Result<()> {
+    ///
+    /// All connections with that token are rejected in turn, and only the first must cause a login.
+    fn carry_answers(&self, mut from: &LocalStream, mut to: &LocalStream, token: &str) -> io::Result<()> {
         let mut bytes = vec![0; 16 * 1024];
         loop {
             let got = from.read(&mut bytes)?;
@@ -124,7 +127,7 @@ impl Login {
             let is_rejected = is_outdated || part.starts_with(UNAUTHORIZED);
             // First, because the client connects again as soon as it has the response.
             if is_rejected {
-                *self.token.lock().unwrap_or_else(PoisonError::into_inner) = None;
+                self.token.lock().unwrap_or_else(PoisonError::into_inner).take_if(|known| known == token);
             }
             to.write_all(part)?;
             if is_rejected || got == 0 {
@@ -171,4 +174,21 @@ fn send(to: &mut impl Write, mut head: RequestHead, body: &[u8]) -> io::Result<(
     http1::encode_request(&head, &mut bytes);
     bytes.extend_from_slice(body);
     to.write_all(&bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejection_of_an_old_token_keeps_the_new_one() {
+        for (rejected, kept) in [("old", Some("new")), ("new", None)] {
+            let login =
+                Login { name: String::new(), password: String::new(), token: Mutex::new(Some("new".to_owned())) };
+            let ((mut server, from), (to, _client)) = (os::stream::pair().unwrap(), os::stream::pair().unwrap());
+            server.write_all(b"HTTP/1.1 401 Unauthorized\r\n\r\n").unwrap();
+            login.carry_answers(&from, &to, rejected).unwrap();
+            assert_eq!(login.token.lock().unwrap().as_deref(), kept);
+        }
+    }
 }
