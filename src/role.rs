@@ -37,6 +37,12 @@ pub(crate) enum Command {
     /// Run a datastore member
     #[command(hide = true)]
     Member(member::Member),
+    /// Move a database in, by the controller's orders
+    #[command(hide = true)]
+    MoveInJob {
+        #[command(subcommand)]
+        verb: Option<MoveInVerb>,
+    },
     /// Build the source on standard input
     #[command(hide = true)]
     Builder,
@@ -171,6 +177,14 @@ fn mebibytes(bytes_max: u64) -> clap::builder::RangedU64ValueParser {
 }
 
 #[derive(Debug, Subcommand)]
+pub(crate) enum MoveInVerb {
+    /// Pass an order to the job, and print its report
+    Order,
+    /// Pass a dump on standard input to the job
+    Upload,
+}
+
+#[derive(Debug, Subcommand)]
 enum GitdVerb {
     /// Print the authorized_keys line of a registered key (sshd's AuthorizedKeysCommand)
     AuthorizedKeys { fingerprint: String },
@@ -236,6 +250,14 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
         }
         Command::Gitd(args) => return gitd(args),
         Command::Member(args) => return member::run(args),
+        Command::MoveInJob { verb: None } => {
+            os::log::init(log::LevelFilter::Info);
+            pg_appliance::move_in::run()
+        }
+        Command::MoveInJob { verb: Some(MoveInVerb::Order) } => {
+            cli::support::term::json(&pg_appliance::move_in::deliver()?)?
+        }
+        Command::MoveInJob { verb: Some(MoveInVerb::Upload) } => pg_appliance::move_in::upload()?,
         Command::Builder => return Ok(build()),
         Command::Puller => gitd::serve_pull()?,
         Command::RepoJob => forge::job::run(&mut std::io::stdin().lock(), &mut std::io::stdout().lock())?,

@@ -9,6 +9,8 @@
 //!            <--proposals, reports--   \--pool--> PgBouncer     archiver --> Archive --> blobs or S3
 //! ```
 //!
+//! [`move_in`] is the job of an app that fills a new datastore from another server.
+//!
 //! Invariants: only the state machine's orders change a database's role. A new copy is built beside the old one and
 //! replaces it atomically. A member whose copy is damaged exits, and restarts with a new identity.
 //!
@@ -24,6 +26,7 @@ mod figures;
 mod limits;
 mod member;
 pub mod member_api;
+pub mod move_in;
 mod mysql;
 mod peers;
 mod postgres;

@@ -1,5 +1,6 @@
 //! `resource` and `provider`: databases and the like, made for an app by a service that knows how.
 
+mod move_in;
 pub(crate) mod operation;
 
 use std::time::Duration;
@@ -10,6 +11,7 @@ use clap::{Args, Subcommand};
 use rpc::Client;
 use serde_json::Value;
 use types::app::App;
+use types::datastore::Kind;
 use types::provider::{Provider, Resource};
 use types::resource_operation::ResourceAction;
 use types::stack::{Distribution, Layer};
@@ -59,6 +61,12 @@ enum Verb {
         /// For postgres: offer the extension postgis
         #[arg(long)]
         postgis: bool,
+        /// Move a database in: the URL of a running server, the app's variable that has it, or a dump file
+        #[arg(long, value_name = "SOURCE")]
+        from: Option<String>,
+        /// Stop the app for the last changes of a move, and start it on the new database
+        #[arg(long)]
+        finish: bool,
     },
     /// Give a resource new credentials, deploy its apps with them, and end the old ones
     Rotate {
@@ -153,14 +161,19 @@ pub(crate) fn resource(context: &Context, args: Resources) -> Result<()> {
     let providers = controller.call(&endpoints::PROVIDERS, &[], &())?;
     match args.verb.unwrap_or(Verb::List) {
         Verb::List => list(context, &controller, &app, &providers),
-        Verb::Add { provider, settings, plan, alias, major, locale, postgis } => {
+        Verb::Add { provider, settings, plan, alias, major, locale, postgis, from, finish } => {
             let texts = [("plan", plan), ("alias", alias), ("version", major), ("locale", locale)];
             let flags = texts.into_iter().filter_map(|(name, value)| Some((name, value?.into())));
             let config = config(settings.as_deref(), flags.chain(postgis.then_some(("postgis", true.into()))))?;
             let found = providers.iter().find(|one| one.name == provider || one.id.as_str() == provider);
             let known = Vec::from_iter(providers.iter().map(|one| one.name.as_str())).join(", ");
             let absent = || ApiError::not_found("provider", &provider).hint(format!("there are: {known}"));
-            add(context, &controller, &app, found.ok_or_else(absent)?, config)
+            let provider = found.ok_or_else(absent)?;
+            match from {
+                Some(from) => move_in::start(context, &controller, (&app, provider), config, &from, finish),
+                None if finish => move_in::finish(context, &controller, (&app, provider), &config),
+                None => add(context, &controller, &app, provider, config),
+            }
         }
         Verb::Rotate { resource } => {
             let found = find(&controller, &app, &providers, &resource)?;
@@ -226,6 +239,17 @@ pub(crate) fn build_layers(controller: &Client, layers: &[Layer]) -> Result<Vec<
     layers.iter().map(|layer| Ok(stack::layer(&controller, &layer.to_string(), &query)?.digest)).collect()
 }
 
+/// Build the layers of a datastore with these settings.
+fn build_programs(controller: &Client, kind: Kind, config: &Value) -> Result<()> {
+    // The controller reports settings that cannot be read.
+    if let Ok(new) = serde_json::from_value::<Option<NewDatastore>>(config.clone()) {
+        for layers in new.unwrap_or_default().layers(kind)? {
+            build_layers(controller, &layers)?;
+        }
+    }
+    Ok(())
+}
+
 pub(crate) fn path(resource: &Resource) -> [&str; 2] {
     [resource.provider.as_str(), resource.id.as_str()]
 }
@@ -249,6 +273,7 @@ fn list(context: &Context, controller: &Client, app: &App, providers: &[Provider
         vec![one.id.to_string(), provider, term::age_of(one.created_at.as_deref()), names.join(" ")]
     };
     term::table(&["RESOURCE", "PROVIDER", "AGE", "VARIABLES"], &resources.iter().map(row).collect::<Vec<_>>());
+    move_in::show(controller, app, providers);
     Ok(())
 }
 
@@ -287,12 +312,7 @@ pub(crate) fn add(
 ) -> Result<()> {
     if let Some(kind) = provider.built_in() {
         term::step(&format!("Creating {} for {}", provider.name, app.name));
-        // The controller reports settings that cannot be read.
-        if let Ok(new) = serde_json::from_value::<Option<NewDatastore>>(config.clone()) {
-            for layers in new.unwrap_or_default().layers(kind)? {
-                build_layers(controller, &layers)?;
-            }
-        }
+        build_programs(controller, kind, &config)?;
     }
     let new = NewResourceOperation {
         id: os::entropy::uuid(),
@@ -300,6 +320,7 @@ pub(crate) fn add(
         provider: provider.id.to_string(),
         resource: String::new(),
         config,
+        move_in: None,
     };
     operation::run(context, controller, app, provider, &new, &[])
 }
@@ -320,6 +341,7 @@ fn change(
         provider: provider.id.to_string(),
         resource: resource.id.to_string(),
         config: serde_json::Value::Null,
+        move_in: None,
     };
     operation::run(context, controller, app, &provider, &new, purge.query())
 }

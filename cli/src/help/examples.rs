@@ -273,6 +273,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("slipway mysql backups verify", "test a restore of the latest backup"),
     ("slipway mysql fork", "a copy of its current data, as FORK_URL"),
     ("slipway resource list", "the app's resources"),
+    ("slipway resource add postgres --from DATABASE_URL", "move in the database that the app uses"),
+    ("slipway resource add postgres --finish", "switch the app to it"),
     ("slipway resource attach 1a2b3c4d", "share another app's resource"),
     ("slipway resource detach db", "stop using it, without deleting it"),
     ("slipway resource remove db", "move it to the trash with its data"),

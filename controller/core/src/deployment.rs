@@ -62,6 +62,9 @@ pub struct Order {
     pub shared: BTreeSet<ProcessType>,
     /// Process types whose outgoing jobs must have exited before any incoming job starts, whatever the strategy.
     pub exclusive: BTreeSet<ProcessType>,
+    /// Whether the new release writes where the old one does not read. Process types that show that they work then start first, and
+    /// once one of their jobs is up, the deployment is not rolled back.
+    pub is_one_way: bool,
     /// Timeout for a job's first successful health check.
     pub start_timeout: Duration,
     /// The old release's counts before the deployment, which a rollback restores.
@@ -71,6 +74,13 @@ pub struct Order {
 }
 
 impl Order {
+    /// The target counts of the process types that must be up before a one-way deployment starts the others.
+    fn checked_first(&self) -> Counts {
+        let mut counts = self.target.clone();
+        counts.retain(|kind, count| self.is_one_way && *count > 0 && !self.warms_up.contains(kind));
+        counts
+    }
+
     /// Returns the step size and bounds of the strategy.
     #[must_use]
     pub fn pace(&self) -> Pace {

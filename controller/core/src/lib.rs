@@ -35,6 +35,7 @@ pub mod deployment;
 pub mod exposure;
 pub mod host_loss;
 pub mod limits;
+pub mod move_in;
 pub mod names;
 pub mod preview;
 pub mod resource_operation;

@@ -144,6 +144,8 @@ pub fn may_overlap(running: ResourceAction, new: ResourceAction) -> bool {
 pub fn next(action: ResourceAction, phase: OperationPhase, observed: &Observed) -> Step {
     match phase {
         OperationPhase::Complete | OperationPhase::Failed => Step::Done,
+        // `move_in` decides until it completes the operation, or has it undone.
+        OperationPhase::Moving => Step::Wait,
         // Even if the app is gone: an earlier attempt may have created the resource, and only the provider knows its ID.
         OperationPhase::Provisioning => Step::Provision,
         OperationPhase::Deleting if observed.resource == Presence::Marked => Step::Delete,

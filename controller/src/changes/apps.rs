@@ -73,6 +73,10 @@ pub(crate) fn hide(controller: &Controller, change: Change, app: &App) -> Result
         let error = Fault::PartOfPlatform.error(format!("app {} is a part of the platform", app.name));
         return Err(error.hint("`slipway host stop --purge` removes all of the platform"));
     }
+    // Only a job of the app can remove a move's slot from its source.
+    if let Some(moving) = resources::operation::moving(store, &app.id)?.first() {
+        return Err(resources::operation::is_moving(moving));
+    }
     let change = super::formations::schedulers::retire(store, change, &app)?;
     let id = app.id.as_str();
     if TRASH.get(store, &[id])?.is_some() {

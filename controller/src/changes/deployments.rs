@@ -1,6 +1,7 @@
 //! Creates, reads, pauses and aborts deployment records. The deployer executes them.
 
 mod goal;
+pub(crate) mod held;
 pub(crate) mod new;
 pub(crate) mod queue;
 pub(crate) mod wake;
@@ -55,10 +56,17 @@ pub(crate) fn begin(
         (None, _) => start(controller, change, app, release, deployment),
         (Some(first), WhenBusy::Refuse) => Err(deployment_under_way(&app, first)),
         (Some(_), WhenBusy::Queue) => {
+            if asked.made_from.is_none() {
+                // Its release may have the old database's URL.
+                queue.active().map_or(Ok(()), held::refuse_change)?;
+            }
             deployment.progress.made_from = asked.made_from;
             queue::add(change, &queue, deployment)
         }
-        (Some(_), WhenBusy::Replace) => Ok(queue::replace(change, &app, &queue, deployment)),
+        (Some(_), WhenBusy::Replace) => {
+            queue.active().map_or(Ok(()), held::refuse_change)?;
+            Ok(queue::replace(change, &app, &queue, deployment))
+        }
     }
 }
 

@@ -27,6 +27,21 @@ pub(crate) fn deploy_env(
     description: String,
     by: &str,
 ) -> Result<(Change, Deployment), ApiError> {
+    let (change, release) = with_env(controller, app, current, env, description, by)?;
+    let id = DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id");
+    let asked = DeployRequest { how: &HowToDeploy::default(), by, made_from: None, awaits: None, undoes: None };
+    deployments::begin(controller, change, app.clone(), &release, id, asked)
+}
+
+/// The same without the deployment.
+pub(crate) fn with_env(
+    controller: &Controller,
+    app: &App,
+    current: Option<&Release>,
+    env: Map,
+    description: String,
+    by: &str,
+) -> Result<(Change, Release), ApiError> {
     let opened = current.map(|current| secrets::open(controller, current.clone())).transpose()?;
     let mut release = Release {
         id: ReleaseId::parse(&os::entropy::uuid()).expect("a UUID is an id"),
@@ -47,16 +62,7 @@ pub(crate) fn deploy_env(
     secrets::seal(controller, app, &mut release, current)?;
     check_size(controller, app, &release)?;
     let change = services::claim(&controller.store, Change::new(), app, services::of_release(app, &release))?;
-    let id = DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id");
-    let asked = DeployRequest { how: &HowToDeploy::default(), by, made_from: None, awaits: None, undoes: None };
-    deployments::begin(
-        controller,
-        releases::add(&controller.store, change, &release)?,
-        app.clone(),
-        &release,
-        id,
-        asked,
-    )
+    Ok((releases::add(&controller.store, change, &release)?, release))
 }
 
 /// Let a newly deployed image run without an init. A release with the image of `base`, the release that it was made from, runs as

@@ -1,6 +1,7 @@
 //! Finds a resource for a caller, and checks that the caller may change it.
 
 pub(crate) mod attachment;
+pub(crate) mod move_in;
 pub(crate) mod operation;
 pub(crate) mod provider;
 

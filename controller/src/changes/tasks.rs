@@ -71,6 +71,7 @@ pub(crate) fn set(
     new: &NewTask,
 ) -> Result<Shown, ApiError> {
     crate::changes::previews::sleep::need_awake(controller, &controller.app(app)?.value)?;
+    crate::changes::deployments::held::refuse_job(controller, &controller.app(app)?.value)?;
     set_for(controller, caller, app, name, new, None)
 }
 

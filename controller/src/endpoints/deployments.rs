@@ -53,6 +53,7 @@ fn change(
         if before.status.is_final() {
             return Err(Fault::DeploymentEnded.error(format!("deployment {} has ended", before.id)));
         }
+        changes::deployments::held::refuse_change(&before)?;
         let mut after = before.clone();
         edit(&mut after)?;
         if after == before {

@@ -155,6 +155,7 @@ fn release_for(controller: &Controller, call: &Call, app: &App, text: &str) -> R
 }
 
 fn on_release(controller: &Controller, call: &Call, app: &App, new: &NewJob) -> Result<JobSpec, ApiError> {
+    crate::changes::deployments::held::refuse_job(controller, app)?;
     let mut release = match (new.release.as_str(), &app.release) {
         ("", None) => {
             return Err(Fault::NothingToRun.error(format!("app {} has no release to run", app.name)));

@@ -173,6 +173,7 @@ fn write(
             env: known.env.clone(),
             apps: Vec::new(),
             linked: Vec::new(),
+            replaces: Vec::new(),
             unwanted: false,
             created_at: Some(now_text()),
         };

@@ -258,6 +258,7 @@ fn with_resources(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::RESOURCE_OPERATION_START, |c, call, body| operation::start(c, call, &body))
         .on(&endpoints::RESOURCE_OPERATIONS, |c, call, ()| operation::list(c, call))
         .on(&endpoints::RESOURCE_OPERATION, |c, call, ()| operation::one(c, call))
+        .on(&endpoints::RESOURCE_OPERATION_FINISH, |c, call, ()| operation::finish(c, call))
         .on(&endpoints::DATASTORE, |c, call, ()| datastores::status(c, call))
         .on(&endpoints::DATASTORE_CHANGE, |c, call, body| datastores::change(c, call, &body))
         .on(&endpoints::DATASTORE_TOOL, datastores::tool)

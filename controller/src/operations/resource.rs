@@ -1,6 +1,7 @@
 //! Adds, rotates and removes a resource: observes, executes the step that `controller_core::resource_operation` decides, and
 //! repeats.
 
+mod move_in;
 mod observe;
 mod steps;
 
@@ -13,6 +14,7 @@ use os::clock::WallTime;
 use stdx::Instant;
 use store_client::table::{Row, Table};
 use types::app::App;
+use types::move_in::MoveIn;
 use types::operation::Operation as Listed;
 use types::resource_operation::{OperationPhase, ResourceAction};
 use types::{ApiError, Code};
@@ -34,6 +36,7 @@ pub(super) struct ResourceChange {
     /// The ID of the operation's row.
     id: String,
     memory: Memory,
+    mover: move_in::Mover,
     /// The time of the last step, and of the first of the consecutive errors.
     stepped_at: Instant,
     failing_since: Option<Instant>,
@@ -68,10 +71,19 @@ impl Operation for ResourceChange {
         count_attempt(controller, &row.id)?;
         let now = os::clock::now();
         let memory = Memory { credentials: None, progress_at: now };
-        Ok(ResourceChange { id: row.id.clone(), memory, stepped_at: now, failing_since: None })
+        Ok(ResourceChange {
+            id: row.id.clone(),
+            memory,
+            mover: move_in::Mover::new(),
+            stepped_at: now,
+            failing_since: None,
+        })
     }
 
-    fn step(&mut self, controller: &Controller, _: &Row<OperationRecord>) -> Result<Duration, ApiError> {
+    fn step(&mut self, controller: &Controller, row: &Row<OperationRecord>) -> Result<Duration, ApiError> {
+        if row.value.operation.phase == OperationPhase::Moving {
+            return self.mover.step(controller, &self.id);
+        }
         let snapshot = Snapshot::read(controller, &self.id, &self.memory)?;
         let Some(snapshot) = snapshot.filter(|snapshot| snapshot.step != Step::Done) else { return Ok(Duration::ZERO) };
         let now = os::clock::now();
@@ -112,13 +124,16 @@ impl Operation for ResourceChange {
         let describe = |row: Row<OperationRecord>| {
             let operation = &row.value.operation;
             let purpose = purpose(operation.action);
-            let progress = format!("{:?}", operation.phase).to_lowercase();
+            let moving = operation.moving();
+            let progress = moving.map_or_else(|| format!("{:?}", operation.phase).to_lowercase(), MoveIn::summary);
             let is_unused = matches!(operation.phase, OperationPhase::Provisioning | OperationPhase::Starting);
             let listed = Listed {
                 id: operation.id.clone(),
                 summary: format!("{purpose} of resource {:.8}: {progress}", operation.resource.as_str()),
                 created_by: operation.created_by.clone(),
-                can_cancel: (is_unused && !row.value.preserves_data) || is_before_loss(operation),
+                can_cancel: (is_unused && !row.value.preserves_data)
+                    || is_before_loss(operation)
+                    || moving.is_some_and(|moving| controller_core::move_in::can_cancel(moving.stage)),
                 ..Listed::default()
             };
             (row, listed)
@@ -127,6 +142,9 @@ impl Operation for ResourceChange {
     }
 
     fn cancel(controller: &Controller, row: &Row<OperationRecord>, cause: ApiError) -> Result<Change, ApiError> {
+        if row.value.operation.phase == OperationPhase::Moving {
+            return move_in::cancel(controller, &row.id, cause);
+        }
         let snapshot =
             Snapshot::read(controller, &row.id, &Memory { credentials: None, progress_at: os::clock::now() })?;
         match snapshot {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::controller::Job;
-use api::discovery::SHARES;
+use api::discovery::{SHARES, WANTED};
 use api::objects::{APP_DEPLOYMENTS, DEPLOYMENTS, FORMATIONS, RELEASES};
 use controller_core::deployment::{Order, target_counts};
 use serde::Serialize;
@@ -166,6 +166,7 @@ pub(crate) fn order(app: &App, deployment: &Deployment, release: &Release, artif
         canary: rollout.canary.clone(),
         shared: shared(app, release).into_keys().into_set(),
         exclusive: deployment.progress.exclusive.clone(),
+        is_one_way: deployment.progress.moves_in.is_some(),
         start_timeout,
         original: deployment.old_processes.clone(),
         target: deployment.processes.clone(),
@@ -182,4 +183,18 @@ pub(crate) fn shared(app: &App, release: &Release) -> BTreeMap<ProcessType, Serv
 pub(crate) fn unshare(change: Change, services: impl IntoIterator<Item = ServiceName>) -> Change {
     let services: BTreeSet<ServiceName> = services.into_iter().into_set();
     services.iter().fold(change, |change, service| change.with(|txn| txn.delete(&SHARES.key(&[service.as_str()]))))
+}
+
+/// The id of an app's row of wanted services while a deployment has stopped their jobs.
+pub(crate) const WANTED_ID: &str = "deployment";
+
+/// Let routers hold the requests of a deployment's exclusive process types, which have no job for a moment.
+pub(crate) fn hold_requests(change: Change, app: &App, release: &Release, deployment: &Deployment) -> Change {
+    let Deployment { progress, processes, .. } = deployment;
+    if progress.exclusive.is_empty() {
+        return change;
+    }
+    let mut services = shared(app, release);
+    services.retain(|kind, _| progress.exclusive.contains(kind) && processes.get(kind) > Some(&0));
+    change.with(|txn| WANTED.put_in(txn, &[app.id.as_str(), WANTED_ID], &services.into_values().into_set()))
 }

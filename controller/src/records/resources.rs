@@ -15,7 +15,7 @@ use store_client::StoreClient;
 use store_client::table::Row;
 use types::app::{App, Map};
 use types::provider::{Provider, Resource};
-use types::resource_operation::ResourceAction;
+use types::resource_operation::{OperationPhase, ResourceAction};
 use types::{ApiError, AppId, Code, Fault, ProviderId, ResourceId};
 
 use crate::limits::{PROVIDERS_MAX, RESOURCES_MAX};
@@ -148,9 +148,13 @@ pub(crate) fn join(
         return Ok(change);
     }
     // A removal checks its caller's permissions at the start, for the apps that are attached then.
-    if operation::running(store)?.iter().any(|one| one.resource == resource.id && one.action == ResourceAction::Remove)
-    {
-        return Err(ApiError::new(Code::Conflict, format!("resource {} is being removed", resource.id)));
+    for running in operation::running(store)?.iter().filter(|one| one.resource == resource.id) {
+        if running.action == ResourceAction::Remove {
+            return Err(ApiError::new(Code::Conflict, format!("resource {} is being removed", resource.id)));
+        }
+        if running.phase == OperationPhase::Moving && running.app != app.id {
+            return Err(operation::is_moving(running));
+        }
     }
     let others = of_app(store, &app.id)?.into_iter().map(|row| row.value).filter(|other| other.id != resource.id);
     let others: Vec<Resource> = others.collect();

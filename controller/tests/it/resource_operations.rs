@@ -123,7 +123,14 @@ impl Drop for Provider {
 
 pub(crate) fn add(config: Value) -> NewResourceOperation {
     let id = os::entropy::uuid();
-    NewResourceOperation { id, action: ResourceAction::Add, provider: "db".into(), resource: String::new(), config }
+    NewResourceOperation {
+        id,
+        action: ResourceAction::Add,
+        provider: "db".into(),
+        resource: String::new(),
+        config,
+        move_in: None,
+    }
 }
 
 fn change(action: ResourceAction, added: &ResourceOperation) -> NewResourceOperation {

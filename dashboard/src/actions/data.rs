@@ -49,6 +49,7 @@ fn start(
     config: Value,
 ) -> Result<(), ApiError> {
     let new = NewResourceOperation {
+        move_in: None,
         id: os::entropy::uuid(),
         action,
         provider: provider.into(),

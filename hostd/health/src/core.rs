@@ -4,6 +4,7 @@ mod certificates;
 mod cluster;
 mod datastores;
 mod deliveries;
+mod moves;
 pub mod observation;
 mod processes;
 pub mod report;
@@ -31,6 +32,7 @@ pub fn check(seen: &Observation) -> Report {
     standbys::check(seen, &mut report);
     processes::check(seen, &mut report);
     traffic::check(seen, &mut report);
+    moves::check(seen, &mut report);
     repositories::check(seen, &mut report);
     tasks::check(seen, &mut report);
     certificates::check(seen, &mut report);

@@ -16,6 +16,7 @@ use stdx::IntoTree as _;
 use store_client::{StoreClient, StoreError};
 use types::cell::{FormationSpec, OneOffState};
 use types::host::Host;
+use types::resource_operation::{ResourceAction, ResourceOperation};
 use types::route::Route;
 use types::{AppId, Fault, HostId, JobId};
 
@@ -34,6 +35,7 @@ const OF_APPS: &[&str] = &[
     "task/",
     "repository/",
     "datastore/",
+    "move-in/",
     "standby/",
     "certificate/",
     "router/",
@@ -130,7 +132,7 @@ fn objects(
             .into_map(),
         lacks_scheduler: lacks_scheduler(store, &formations)?,
         datastores: gaps.allow(&["datastore/"], api::datastore::views(store))?,
-        starting: gaps.allow(&["datastore/"], starting(store))?,
+        adding: gaps.allow(&["datastore/", "move-in/"], adding(store))?,
         standbys: gaps.allow(&["standby/"], api::standbys::STANDBYS.select(store, |row| Some(row.value)))?,
         tasks: gaps.allow(&["task/"], tasks(store, tables))?,
         domains: gaps.allow(&["certificate/"], domains(store, tables, &routes))?,
@@ -141,11 +143,9 @@ fn objects(
     })
 }
 
-fn starting(store: &StoreClient) -> Result<BTreeSet<String>, StoreError> {
-    let all = api::objects::RESOURCE_OPERATIONS.select(store, |row| Some(row.value.operation))?.into_iter();
-    let adding =
-        all.filter(|one| one.action == types::resource_operation::ResourceAction::Add && !one.phase.is_final());
-    Ok(adding.map(|one| one.resource.to_string()).into_set())
+fn adding(store: &StoreClient) -> Result<Vec<ResourceOperation>, StoreError> {
+    let is_adding = |one: &ResourceOperation| one.action == ResourceAction::Add && !one.phase.is_final();
+    api::objects::RESOURCE_OPERATIONS.select(store, |row| Some(row.value.operation).filter(is_adding))
 }
 
 fn apps(

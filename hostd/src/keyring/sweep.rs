@@ -101,7 +101,8 @@ pub(super) fn sweep(store: &StoreClient, ring: &Keyring, seals: &str, mode: Mode
         resource.env.values_mut().for_each(|value| sweep.text(&owner, value));
     })?;
     sweep.rows(&RESOURCE_OPERATIONS, |sweep, record| {
-        record.config.iter_mut().for_each(|config| sweep.text(&record.operation.id, &mut config.0));
+        let source = record.moving.iter_mut().flat_map(|moving| &mut moving.source);
+        record.config.iter_mut().chain(source).for_each(|secret| sweep.text(&record.operation.id, &mut secret.0));
     })?;
     sweep.rows(&SINKS, |sweep, sink| {
         let owner = sink.id.to_string();

@@ -94,7 +94,7 @@ pub use previews::{
     Previews, Promotion,
 };
 pub use protection::{Confirmation, HostPortRule, Protection, Strictness};
-pub use resource_operations::{NewResourceOperation, OperationRecord};
+pub use resource_operations::{NewMoveIn, NewResourceOperation, OperationRecord};
 pub use resources::{AppVolume, KnownResource, NewProvider, NewResource};
 pub use routes::{MaintenanceMode, NewCertificate, NewRoute};
 pub use running::{Decision, JobUsage, Traffic, Usage};
@@ -568,6 +568,9 @@ endpoints! {
     RESOURCE_OPERATIONS: get "/apps/:app/resource-operations", Needs::App(Role::AppAdmin), () => Vec<ResourceOperation>, READS;
     /// Get one resource operation.
     RESOURCE_OPERATION: get "/apps/:app/resource-operations/:operation", Needs::App(Role::AppAdmin), () => ResourceOperation, READS;
+    /// Finish an operation that moves a database in, as soon as its copy is ready. The app's jobs stop for the last changes.
+    RESOURCE_OPERATION_FINISH: put "/apps/:app/resource-operations/:operation/finish", Needs::App(Role::AppAdmin), () => ResourceOperation,
+        changes("requested the switch of {app} to a database that is moved in");
 
     /// List an app's operations in progress, of every kind.
     OPERATIONS: get "/apps/:app/operations", Needs::App(Role::AppRead), () => Vec<types::operation::Operation>, READS;

@@ -22,6 +22,7 @@ pub mod entry;
 pub mod following;
 pub mod health;
 pub mod indexes;
+pub mod move_in;
 pub mod objects;
 pub mod operator;
 pub mod overview;

@@ -18,6 +18,7 @@ use types::provider::{Resource, with_new_login};
 use types::{ApiError, Fault, ProcessType};
 
 use api::controller::NewRelease;
+use api::move_in::{DatabaseUrl, with_resource};
 
 /// The metadata key of a promoted release, for the id of the app whose repository has its commit.
 pub const META_PROMOTED_FROM: &str = "git.promoted-from";
@@ -148,11 +149,28 @@ fn with_current_credentials(resources: &[Resource], to: &Map) -> Map {
     env
 }
 
-/// The release that a rollback deploys in place of `target`, if the credentials in that one no longer work.
+/// The databases that variables lead to.
+fn addresses(env: &Map) -> Vec<String> {
+    env.values().filter_map(|value| Some(DatabaseUrl::parse(value).ok()?.address())).collect()
+}
+
+/// The release that a rollback deploys in place of `target`, if the credentials in that one no longer work, or lead to a
+/// database that has been moved in since.
 #[must_use]
 pub fn renewed(app: &App, resources: &[Resource], current: &Map, target: &Release) -> Option<NewRelease> {
-    lost_resources(resources, current, &target.env).next()?;
-    let env = with_current_credentials(resources, &target.env);
+    let mut env = target.env.clone();
+    if lost_resources(resources, current, &env).next().is_some() {
+        env = with_current_credentials(resources, &env);
+    }
+    // The server that a database was moved in from may still run, without the writes since.
+    for resource in resources.iter().filter(|resource| !resource.replaces.is_empty()) {
+        let own = addresses(&resource.env);
+        let uses_it = |env: &Map| addresses(env).iter().any(|address| own.contains(address));
+        let uses_old = addresses(&env).iter().any(|address| resource.replaces.contains(address));
+        if uses_old && !uses_it(&env) && uses_it(current) {
+            env = with_resource(&env, &resource.env, &resource.replaces);
+        }
+    }
     if env == target.env {
         return None;
     }

@@ -24,6 +24,7 @@ pub mod git_url;
 pub mod host_loss;
 pub mod login;
 pub mod manifest;
+pub mod move_in;
 pub mod operation;
 pub mod outcomes;
 pub mod preview;

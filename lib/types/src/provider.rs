@@ -46,6 +46,9 @@ pub struct Resource {
     /// The subset of `apps` that are linked to the provider only because of this resource.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub linked: Vec<AppId>,
+    /// The host, port and database of each server that it was moved in from. A rollback does not return the app to those.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaces: Vec<String>,
     /// Whether its last app was deleted. Deprovisioning is retried until the provider confirms it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub unwanted: bool,

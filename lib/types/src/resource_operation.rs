@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ApiError;
 use crate::id::{AppId, DeploymentId, ProviderId, ResourceId};
+use crate::move_in::MoveIn;
 
 /// The purpose of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -33,6 +34,8 @@ pub enum OperationPhase {
     Provisioning,
     /// The new datastore does not accept writes yet.
     Starting,
+    /// An `add` is moving a database in. Its `move_in` has the details.
+    Moving,
     /// The apps are being deployed with the changed variables.
     Deploying,
     /// The provider is revoking the old credentials.
@@ -80,6 +83,9 @@ pub struct ResourceOperation {
     /// The deployments that it has started, oldest first.
     #[serde(default)]
     pub deployments: Vec<OperationDeployment>,
+    /// The progress of an `add` that moves a database in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub move_in: Option<MoveIn>,
     /// The cause of its failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<ApiError>,
@@ -90,4 +96,12 @@ pub struct ResourceOperation {
     /// The end time, in RFC 3339 format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<String>,
+}
+
+impl ResourceOperation {
+    /// Its move, unless it has none or that has ended.
+    #[must_use]
+    pub fn moving(&self) -> Option<&MoveIn> {
+        if self.phase == OperationPhase::Moving { self.move_in.as_ref() } else { None }
+    }
 }

@@ -219,6 +219,10 @@ pub struct Progress {
     /// The id of the project's deployment that this one is part of, if it pauses after its release command until that resumes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaits: Option<String>,
+    /// The id of the operation that moves a database in, if this is its deployment. All old jobs then stop before a new one starts,
+    /// and it is not rolled back once a new job may have answered a request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moves_in: Option<String>,
     /// Human-readable warnings and choices, such as directories whose data is not persistent. A note may have several lines.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,

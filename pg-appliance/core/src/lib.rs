@@ -40,6 +40,7 @@ pub mod checks;
 mod event;
 pub mod limits;
 pub mod lineage;
+pub mod move_in;
 pub mod packing;
 mod peer;
 pub mod statements;

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use api::cell::{ASSIGNMENTS, HOSTS};
-use api::objects::{APPS, ROUTES};
+use api::objects::{APPS, RESOURCE_OPERATIONS, ROUTES};
 use cli::support::term;
 use store_client::StoreClient;
 use types::host::{PLACEMENT_FORMAT, VISITORS_FORMAT};
@@ -66,6 +66,12 @@ fn find(store: &StoreClient, format: u32) -> Result<Vec<Loss>> {
             "custom schedulers chooses the hosts of these itself",
             assigned,
             "`slipway process hand-back --app SCHEDULER` returns them to the built-in scheduler",
+        );
+        add(
+            "moves of databases cannot continue or clean up these",
+            RESOURCE_OPERATIONS
+                .select(store, |row| row.value.operation.moving().map(|_| format!("{:.8}", row.value.operation.id)))?,
+            "finish each move, or cancel it with `slipway kill`",
         );
     }
     Ok(found)

@@ -42,6 +42,7 @@ mod limits;
 mod manual;
 mod metrics;
 mod model;
+mod move_in;
 mod moving;
 mod network_policy;
 mod people;

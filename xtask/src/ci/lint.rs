@@ -20,7 +20,8 @@ pub(super) fn scripts() -> Result<()> {
     lint("ruff", &["check", "--no-cache", "--quiet"], &files_in(Language::Python)?)?;
     lint("eslint", &["--config", "xtask/src/ci/eslint.config.cjs"], &files_in(Language::JavaScript)?)?;
     let redis = ["--quiet", "--std=lua51", "--read-globals=redis", "--read-globals=ARGV", "--"];
-    lint("luacheck", &redis, &["controller/src/operations/compose/copy.lua".to_owned()])
+    let files = ["lib/api/src/dumps/redis_page.lua", "pg-appliance/src/move_in/redis_digest.lua"];
+    lint("luacheck", &redis, &files.map(str::to_owned))
 }
 
 /// Mypy, on one file at a time: scripts in different directories may have the same module name.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use api::controller::{self as endpoints, NewApp, NewImport, NewRelease};
+use api::move_in::DatabaseUrl;
 use clap::Subcommand;
 use stdx::IntoTree as _;
 use types::Fault;
@@ -50,8 +51,8 @@ pub(super) fn import(context: &Context, platform: &Platform, name: Option<&str>,
     env.extend(variables);
     env.remove("PORT");
     let summary = format!("{} variables, {} counts, {} tasks", env.len(), counts.len(), cron.len());
-    let elsewhere = env.keys().filter(|name| ["DATABASE_URL", "REDIS_URL"].contains(&name.as_str()));
-    left.extend(elsewhere.map(|name| format!("the data behind {name}; the variable is unchanged")));
+    let databases = databases(&env);
+    left.extend(databases.iter().map(|(name, _)| format!("the data behind {name}; the variable is unchanged")));
     let formation = counts.into_iter().map(|(kind, count)| (kind, Formation { quantity: Some(count) })).into_map();
     let meta =
         [(META_IMPORTED.to_owned(), serde_json::to_string(&Manifest { formation, cron, ..Manifest::default() })?)];
@@ -77,5 +78,47 @@ pub(super) fn import(context: &Context, platform: &Platform, name: Option<&str>,
         )),
     }
     term::note(&format!("next, in the app's repository: slipway remote {name} && git push slipway main"));
+    for (variable, arguments) in databases {
+        term::note(&format!("then, to move its data: slipway resource add {arguments} --from {variable} --app {name}"));
+    }
     Ok(())
+}
+
+/// One variable for each database that the app uses, with the first arguments of the `resource add` that moves it in.
+fn databases(env: &Map) -> Vec<(String, String)> {
+    let mut urls = Vec::from_iter(env.iter().filter_map(|(name, value)| Some((name, DatabaseUrl::parse(value).ok()?))));
+    // The database in the usual variable gets the usual names.
+    urls.sort_by_key(|(name, url)| name.strip_suffix("_URL") != Some(url.kind.engine().variable_prefix));
+    let mut found = Vec::new();
+    for (index, (name, url)) in urls.iter().enumerate() {
+        let earlier =
+            Vec::from_iter(urls[..index].iter().map(|(_, other)| other).filter(|other| other.kind == url.kind));
+        if earlier.iter().any(|other| other.address() == url.address()) {
+            continue;
+        }
+        let prefix = name.trim_end_matches("_URL").replace(|letter: char| !letter.is_ascii_alphabetic(), "_");
+        let alias =
+            if earlier.is_empty() { String::new() } else { format!(" --as {:.40}", prefix.to_ascii_uppercase()) };
+        found.push(((*name).clone(), format!("{}{alias}", url.kind.as_str())));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_database_is_offered_once_and_the_usual_one_gets_the_usual_names() {
+        let env = [
+            ("AUDIT2_URL", "postgres://u:p@db/audit"),
+            ("DATABASE_URL", "postgres://u:p@db/shop"),
+            ("HEROKU_POSTGRESQL_ROSE_URL", "postgres://u:p@db:5432/shop"),
+            ("JAWSDB_URL", "mysql://u:p@other/shop"),
+            ("SITE_URL", "https://shop.example"),
+        ];
+        let offered = databases(&Map::from(env.map(|(name, value)| (name.to_owned(), value.to_owned()))));
+        let expected = [("DATABASE_URL", "postgres"), ("AUDIT2_URL", "postgres --as AUDIT_"), ("JAWSDB_URL", "mysql")];
+        assert_eq!(offered, expected.map(|(name, arguments)| (name.to_owned(), arguments.to_owned())));
+    }
 }

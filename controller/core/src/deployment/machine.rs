@@ -42,6 +42,10 @@ pub struct Deployer {
     warm_since: Option<(u32, Instant)>,
     failures: usize,
     conflict: Conflict,
+    /// Whether a job of a one-way deployment has been up, and so may have answered a request.
+    has_served: bool,
+    /// Whether this controller has observed the deployment before.
+    has_looked: bool,
     /// The last observation and its time, if no action was taken since.
     last: Option<(Instant, Observed)>,
     /// The next deadline.
@@ -60,6 +64,8 @@ impl Deployer {
             warm_since: None,
             failures: 0,
             conflict: Conflict::default(),
+            has_served: false,
+            has_looked: false,
             last: None,
             due: None,
         }
@@ -101,6 +107,7 @@ impl Deployer {
     fn observe(&mut self, now: Instant, observed: Observed, effects: &mut Vec<Effect>) {
         let known = effects.len();
         self.due = None;
+        self.track_writers(&observed);
         self.track_health(now, &observed);
         match self.phase.clone() {
             Phase::Forward => self.forward(now, &observed, effects),
@@ -115,6 +122,17 @@ impl Deployer {
         } else {
             self.last = Some((now, observed));
         }
+    }
+
+    /// Tracks whether a job of a one-way deployment may have written.
+    fn track_writers(&mut self, observed: &Observed) {
+        let (first, new) = (self.order.checked_first(), &observed.new);
+        let is_first_look = !core::mem::replace(&mut self.has_looked, true);
+        // A job that has failed under an earlier controller may have been up. One without a check writes as soon as it runs.
+        let may_have_been_up = !observed.failures.is_empty() && (is_first_look || first.is_empty());
+        let has_others =
+            !first.is_empty() && new.wanted.iter().any(|(one, count)| *count > 0 && !first.contains_key(one));
+        self.has_served |= self.order.is_one_way && (new.up() > 0 || may_have_been_up || has_others);
     }
 
     /// Tracks how long the new jobs have been healthy.
@@ -142,7 +160,7 @@ impl Deployer {
                     return effects.push(Effect::SetFormations { old, new: observed.new.wanted.clone() });
                 }
             }
-            Some(reason) => return self.go_back(reason, effects),
+            Some(reason) => return self.give_up(observed, reason, effects),
             None => {}
         }
         if let Some(Failure { job, process_type, reason, .. }) = observed.late.first() {
@@ -221,7 +239,16 @@ impl Deployer {
                 let why = format!("did not come up within {} s", after.as_secs());
                 self.leave_running(observed, Reason::StillStarting { process_type, job: None, why }, effects);
             }
-            _ => self.go_back(reason, effects),
+            _ => self.give_up(observed, reason, effects),
+        }
+    }
+
+    /// Roll back, unless that would lose the writes of new jobs.
+    fn give_up(&mut self, observed: &Observed, reason: Reason, effects: &mut Vec<Effect>) {
+        if self.has_served {
+            self.leave_running(observed, Reason::HasServed { why: reason.to_string() }, effects);
+        } else {
+            self.go_back(reason, effects);
         }
     }
 
@@ -420,6 +447,8 @@ impl Machine for Deployer {
     fn handle(&mut self, now: Instant, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Observed(observed) => self.observe(now, observed, effects),
+            // A rollback would lose the writes of the new jobs.
+            Event::Abort { .. } | Event::Withdraw(_) if self.has_served => {}
             Event::Abort { by } if self.phase == Phase::Forward => self.go_back(Reason::Aborted { by }, effects),
             Event::Withdraw(reason) if self.phase == Phase::Forward => self.go_back(reason, effects),
             Event::Abort { .. } | Event::Withdraw(_) => {}

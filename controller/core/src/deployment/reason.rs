@@ -108,6 +108,11 @@ pub enum Reason {
         /// Its last health check or request, or the timeout that has passed.
         why: String,
     },
+    /// A one-way deployment has failed after a new job was up, and is left running.
+    HasServed {
+        /// The failure.
+        why: String,
+    },
     /// A step timed out.
     StepTimeout {
         /// The unmet condition.
@@ -151,7 +156,7 @@ impl Reason {
             Reason::Crashed { reason, .. } => reason.fault().unwrap_or(Fault::DeployFailed),
             Reason::StepTimeout { .. } | Reason::Limit { .. } => Fault::DeployTimeout,
             Reason::Worse { .. } => Fault::ReleaseWorse,
-            Reason::StillStarting { .. } => Fault::StillStarting,
+            Reason::StillStarting { .. } | Reason::HasServed { .. } => Fault::StillStarting,
             Reason::Command { .. } => Fault::ReleaseCommandFailed,
             Reason::Aborted { .. } => Fault::DeployAborted,
             Reason::Recorded { text } => Fault::stamped(text).unwrap_or(Fault::DeployFailed),
@@ -166,7 +171,7 @@ impl Reason {
             Reason::StillStarting { job, .. } | Reason::Worse { job, .. } => job.as_ref(),
             // The job that has replaced it may have printed nothing yet.
             Reason::StepTimeout { last, .. } => last.as_ref().map(|(job, _)| job),
-            Reason::Limit { .. } | Reason::Aborted { .. } | Reason::Recorded { .. } => None,
+            Reason::Limit { .. } | Reason::Aborted { .. } | Reason::Recorded { .. } | Reason::HasServed { .. } => None,
         }
     }
 }
@@ -183,6 +188,9 @@ impl fmt::Display for Reason {
             Reason::StillStarting { process_type, why, .. } => {
                 // The code comes last, where it is looked for.
                 write!(f, "{process_type} {why}; it writes to a volume, so it is left running ({})", self.fault())
+            }
+            Reason::HasServed { why } => {
+                write!(f, "{why}; the new database may already have writes, so the release stays ({})", self.fault())
             }
             Reason::StepTimeout { waiting, after, last } => {
                 write!(f, "{waiting} after {} s", after.as_secs())?;

@@ -58,6 +58,10 @@ pub fn plan(order: &Order, observed: &Observed) -> Plan {
         Next::Wait(waiting) => return Plan::Wait(waiting),
         Next::Done => {}
     }
+    let first = order.checked_first();
+    if first.keys().any(|one| observed.new.wanted(one) == 0) {
+        return Plan::Set { old: observed.old.wanted.clone(), new: first };
+    }
     let move_ = Move {
         pace: order.pace(),
         exclusive: &order.exclusive,

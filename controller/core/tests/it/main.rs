@@ -4,6 +4,7 @@
 mod cell;
 mod compose;
 mod goals;
+mod move_in;
 mod resource_operations;
 mod scripts;
 mod sim;

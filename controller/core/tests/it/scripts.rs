@@ -2,7 +2,7 @@
 //!
 //! `begin STRATEGY OLD -> NEW [batch=N] [timeout=S] [limit=S] [settle=S] [canary=10%:60s,..] [command] [old-hosts=TYPE=N,..]
 //! [new-hosts=TYPE=N,..]` (what runs on every host, and on how many), `up`, `let go` (by routers), `gone`, `settle`, `crash N`,
-//! `exit` (with 0), `conflict` (the output of a failed job suggests one), `late TYPE` (`warms-up=TYPE` and `may-be-late=TYPE` are options of `begin`), `unhealthy`, `blocked on|off`, `after S`, `abort WHO`, `pause`, `resume`, `command CODE` (it ends), `die` (another controller goes on), `run` (settle to the end).
+//! `exit` (with 0), `conflict` (the output of a failed job suggests one), `late TYPE` (`warms-up=TYPE`, `may-be-late=TYPE` and `one-way` are options of `begin`), `unhealthy`, `blocked on|off`, `after S`, `abort WHO`, `pause`, `resume`, `command CODE` (it ends), `die` (another controller goes on), `run` (settle to the end).
 
 use std::time::Duration;
 
@@ -141,6 +141,7 @@ impl Session {
             warmup: Duration::from_secs(5),
             warms_up: types("warms-up="),
             may_be_late: types("may-be-late="),
+            is_one_way: options.contains(&"one-way"),
             canary: trials(options),
             shared: ["web".parse().unwrap()].into(),
             ..Order::default()

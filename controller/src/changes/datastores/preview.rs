@@ -68,6 +68,7 @@ pub(crate) fn provide(
             env: variables(&draft.wanted, &draft.env[SECRET]),
             apps: Vec::new(),
             linked: Vec::new(),
+            replaces: Vec::new(),
             unwanted: false,
             created_at: Some(now_text()),
         };

@@ -95,7 +95,7 @@ fn nearest_stack(controller: &Controller, names: &[Layer], distribution: Distrib
 }
 
 /// The programs of a new datastore that is not a fork within this cluster.
-pub(super) fn programs(controller: &Controller, kind: Kind, new: &NewDatastore) -> Result<Vec<Artifact>, ApiError> {
+pub(crate) fn programs(controller: &Controller, kind: Kind, new: &NewDatastore) -> Result<Vec<Artifact>, ApiError> {
     let mut artifacts = Vec::new();
     // A backup from elsewhere may be of the version that the host's distribution has.
     if kind == Kind::Postgres && new.fork_url.is_some() && new.version.is_none() {

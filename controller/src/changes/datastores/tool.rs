@@ -7,9 +7,9 @@ use api::controller::{Rows, Tool};
 use api::host::Exec;
 use rpc::attach::{Frame, PROTOCOL, Stream, read_frame};
 use rpc::wire::BODY_BYTES_MAX;
-use types::ApiError;
 use types::app::Map;
 use types::datastore::{Member, View};
+use types::{ApiError, Code, HostId, JobId};
 
 use crate::records::change::json;
 use crate::records::cluster::hosts;
@@ -41,12 +41,25 @@ pub(super) fn run_within(
 ) -> Result<Result<Rows, String>, ApiError> {
     let host = &view.wanted.seats[&member.report.id.seat].host;
     let args = [template::BINARY, "member", "tool", &json(&tool)].map(str::to_owned).into();
-    let wish = Exec { args, env, tty: false, rows: 0, columns: 0 };
-    let begun = hosts::client(controller, host).upgrade(&api::host::EXEC, &[member.job.as_str()], &[], PROTOCOL, &wish);
-    let (stream, early) = begun.map_err(|error| hosts::told(host, error))?;
-    if let Err(error) = stream.set_read_timeout(timeout) {
-        return Ok(Err(error.to_string()));
+    let answer =
+        output(controller, (host, &member.job), &Exec { args, env, tty: false, rows: 0, columns: 0 }, timeout)?;
+    Ok(serde_json::from_slice(&answer).unwrap_or_else(|_| Err(NO_RESULT.to_owned())))
+}
+
+/// Run a program in a job, and return its output up to its exit, or until it is silent for `timeout`.
+pub(crate) fn output(
+    controller: &Controller,
+    (host, job): (&HostId, &JobId),
+    wish: &Exec,
+    timeout: Option<Duration>,
+) -> Result<Vec<u8>, ApiError> {
+    let mut client = hosts::client(controller, host);
+    if timeout.is_some() {
+        client = client.timeout(timeout);
     }
+    let begun = client.upgrade(&api::host::EXEC, &[job.as_str()], &[], PROTOCOL, wish);
+    let (stream, early) = begun.map_err(|error| hosts::told(host, error))?;
+    stream.set_read_timeout(timeout).map_err(|error| ApiError::retryable(Code::Unavailable, error.to_string()))?;
     let (mut frames, mut answer) = (Cursor::new(early).chain(stream), Vec::new());
     while answer.len() as u64 <= BODY_BYTES_MAX {
         match read_frame(&mut frames) {
@@ -55,5 +68,5 @@ pub(super) fn run_within(
             Ok(Some(_)) => {}
         }
     }
-    Ok(serde_json::from_slice(&answer).unwrap_or_else(|_| Err(NO_RESULT.to_owned())))
+    Ok(answer)
 }

@@ -39,6 +39,10 @@ pub(crate) fn wake(controller: &Controller, app: &App, kind: &ProcessType, count
         let artifacts = controller.artifacts(&old)?;
         // Written again so that the deployer looks at its record anew.
         let change = Change::new().with(|txn| ACTIVE_DEPLOYMENTS.put_in(txn, &[app.id.as_str()], &deployment.id));
+        if deployment.progress.moves_in.is_some() {
+            // An old job would write to the old database.
+            return Ok((tell(change, &deployment), true));
+        }
         let change = formations::put(&controller.store, change, app, &old, &artifacts, &counts)?;
         Ok((tell(change, &deployment), true))
     })?;

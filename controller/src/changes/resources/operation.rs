@@ -6,7 +6,7 @@ use api::objects::RESOURCE_OPERATIONS;
 use controller_core::resource_operation::{first_phase, may_overlap};
 use types::app::App;
 use types::provider::Provider;
-use types::resource_operation::{ResourceAction, ResourceOperation};
+use types::resource_operation::{OperationPhase, ResourceAction, ResourceOperation};
 use types::{ApiError, AppId, Code, ResourceId};
 
 use super::attachment::{self, Attachment};
@@ -64,14 +64,16 @@ pub(crate) fn start(
             resources::check_room(&controller.store, &app)?;
         }
         secrets::seal_texts(controller, &id, config.iter_mut())?;
+        let (move_in, moving) = super::move_in::begin(controller, (&app, &provider), &id, new)?.unzip();
         let operation = ResourceOperation {
             id: id.clone(),
             app: app.id.clone(),
             action: new.action,
             provider: provider.id,
             resource,
-            phase: first_phase(new.action),
+            phase: if move_in.is_some() { OperationPhase::Moving } else { first_phase(new.action) },
             deployments: Vec::new(),
+            move_in,
             error: None,
             created_by: caller.principal.name.clone(),
             created_at: now_text(),
@@ -85,6 +87,7 @@ pub(crate) fn start(
             variables: [].into(),
             attempts: 0,
             preserves_data: new.action == ResourceAction::Remove && !purges,
+            moving,
         };
         let verb = match new.action {
             ResourceAction::Add => "added",
@@ -107,6 +110,9 @@ pub(crate) fn check_fields(new: &NewResourceOperation) -> Result<(), ApiError> {
     }
     if !is_add && !new.config.is_null() {
         return Err(ApiError::invalid("config", "is allowed only for add"));
+    }
+    if !is_add && new.move_in.is_some() {
+        return Err(ApiError::invalid("move_in", "is allowed only for add"));
     }
     if json(&new.config).len() > OPERATION_CONFIG_BYTES_MAX {
         return Err(ApiError::invalid("config", &format!("is larger than {OPERATION_CONFIG_BYTES_MAX} bytes")));
@@ -152,6 +158,9 @@ fn existing_resource(
 
 fn check_alone(controller: &Controller, resource: &ResourceId, action: ResourceAction) -> Result<(), ApiError> {
     let running = operation::running(&controller.store)?;
+    if let Some(moving) = running.iter().find(|one| one.resource == *resource && one.phase == OperationPhase::Moving) {
+        return Err(operation::is_moving(moving));
+    }
     if let Some(other) = running.iter().find(|one| one.resource == *resource && !may_overlap(one.action, action)) {
         let text = format!("operation {} on resource {} is still running", other.id, resource);
         return Err(ApiError::new(Code::Conflict, text).hint("it continues on its own; try again after it has ended"));

@@ -71,6 +71,7 @@ pub(crate) fn begin(
         resource: resource.id,
         phase: OperationPhase::Starting,
         deployments: Vec::new(),
+        move_in: None,
         error: None,
         created_by: caller.principal.name.clone(),
         created_at: now_text(),
@@ -84,6 +85,7 @@ pub(crate) fn begin(
         variables: [].into(),
         attempts: 0,
         preserves_data: true,
+        moving: None,
     };
     Ok(((operation::enter(change, record, started.phase), notes), Some(started)))
 }

@@ -31,6 +31,7 @@ pub(crate) fn one(controller: &Controller, call: &Call) -> Result<Shown, ApiErro
 pub(crate) fn run(controller: &Controller, call: &Call) -> Result<Shown, ApiError> {
     let (task, _) = controller.writer.commit(call, || {
         let app = controller.app(call.param(0))?.value;
+        crate::changes::deployments::held::refuse_job(controller, &app)?;
         let mut task = find(controller, &app, call.param(1))?.value;
         task.asked += 1;
         Ok((tasks::put(Change::new(), &task, "task_run"), task))

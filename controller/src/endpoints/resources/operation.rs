@@ -29,3 +29,8 @@ pub(crate) fn start(
 ) -> Result<ResourceOperation, ApiError> {
     changes::resources::operation::start(controller, &Caller::of(call), call.param(0), new, call.flag("purge"))
 }
+
+/// `PUT /apps/:app/resource-operations/:operation/finish`
+pub(crate) fn finish(controller: &Controller, call: &Call) -> Result<ResourceOperation, ApiError> {
+    changes::resources::move_in::finish(controller, &Caller::of(call), call.param(0), call.param(1))
+}

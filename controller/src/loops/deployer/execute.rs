@@ -7,7 +7,6 @@ use api::discovery::{SHARES, WANTED};
 use api::objects::{ACTIVE_DEPLOYMENTS, APPS, DEPLOYMENTS, RELEASES, WATCHED_DEPLOYMENTS};
 use api::releases::{RELEASE_BASES, Reader};
 use controller_core::deployment::{Counts, Report};
-use stdx::IntoTree as _;
 use store_client::table::Row;
 use types::app::{App, Artifact, Deployment, DeploymentStatus, Release, Share, Strategy};
 use types::cell::{OneOff, OneOffState};
@@ -21,14 +20,11 @@ use crate::changes::datastores;
 use crate::changes::deployments::queue;
 use crate::limits::COMMAND_PLACEMENT_WAIT;
 use crate::records::change::{By, Change, json, now_text};
-use crate::records::deployments::{COMMAND_TYPE, shared, tell, unshare};
+use crate::records::deployments::{COMMAND_TYPE, WANTED_ID, hold_requests, shared, tell, unshare};
 use crate::records::jobs::{tasks, template};
 use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 use crate::records::{flynn, formations, verdicts};
-
-/// The id of an app's row of wanted services while a deployment has stopped their jobs.
-const WANTED_ID: &str = "deployment";
 
 /// The revision up to which the cell has changed through a deployment.
 pub(super) fn cell_revision(controller: &Controller, record: &Deployment) -> Result<u64, ApiError> {
@@ -169,21 +165,10 @@ impl Act<'_> {
                 }
                 change = formations::put_spec(&self.controller.store, change, &subject.app, release, counts, &spec)?;
             }
-            Ok(self.hold_requests(change))
+            Ok(hold_requests(change, &subject.app, &subject.new.0, self.before))
         })?;
         log::info!(deployment:% = after.id, old:? = counts.0, new:? = counts.1; "formations set");
         Ok((after, revision))
-    }
-
-    /// Let routers hold the requests of exclusive process types, which have no job for a moment.
-    fn hold_requests(&self, change: Change) -> Change {
-        let Deployment { app, progress, processes, .. } = self.before;
-        if progress.exclusive.is_empty() {
-            return change;
-        }
-        let mut services = shared(&self.subject.app, &self.subject.new.0);
-        services.retain(|kind, _| progress.exclusive.contains(kind) && processes.get(kind) > Some(&0));
-        change.with(|txn| WANTED.put_in(txn, &[app.as_str(), WANTED_ID], &services.into_values().into_set()))
     }
 
     /// Have a part of the new requests go to the new release, or let all its jobs be alike.

@@ -308,7 +308,14 @@ impl Executor<'_> {
         resource: &str,
         config: serde_json::Value,
     ) -> Result<Started, ApiError> {
-        let new = NewResourceOperation { id: String::new(), action, provider, resource: resource.to_owned(), config };
+        let new = NewResourceOperation {
+            id: String::new(),
+            move_in: None,
+            action,
+            provider,
+            resource: resource.to_owned(),
+            config,
+        };
         let operation = operation::start(self.controller, self.caller, app.id.as_str(), &new, false)?;
         Ok(Started::Operation(operation.id))
     }

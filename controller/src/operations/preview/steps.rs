@@ -43,7 +43,10 @@ impl Model {
         let app = controller.app(id.as_str())?.value;
         let release = app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
         let release = release.map(|row| secrets::open(controller, row.value)).transpose()?;
+        // The app does not use those yet, and their data is incomplete.
+        let moving = resources::operation::moving(&controller.store, id)?;
         let own = resources::of_app(&controller.store, id)?.into_iter().rev();
+        let own = own.filter(|row| moving.iter().all(|operation| operation.resource != row.value.id));
         let resources = own.map(|row| secrets::open_resource(controller, row.value)).collect::<Result<_, _>>()?;
         Ok(Model { app, release, resources })
     }

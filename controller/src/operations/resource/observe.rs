@@ -80,7 +80,7 @@ impl Snapshot {
             apps.retain(|app| operation.action == ResourceAction::Rotate || *app == operation.app);
             if operation.phase == OperationPhase::Starting {
                 snapshot.datastore = api::datastore::view(store, resource.id.as_str())?;
-                observed.readiness = readiness(snapshot.datastore.as_ref(), memory);
+                observed.readiness = readiness(snapshot.datastore.as_ref(), memory.progress_at);
             } else if operation.phase == OperationPhase::Deploying {
                 snapshot.env = secrets::open_resource(controller, resource)?.env;
             }
@@ -150,12 +150,10 @@ fn has_old_jobs(controller: &Controller, app: &App, deployment: Option<&Deployme
     Ok(jobs::of_app(controller, app, false)?.iter().any(is_old))
 }
 
-fn readiness(datastore: Option<&View>, memory: &Memory) -> Readiness {
+pub(super) fn readiness(datastore: Option<&View>, progress_at: Instant) -> Readiness {
     match datastore {
         Some(view) if view.members.values().any(|member| member.report.status == Status::Broken) => Readiness::Broken,
-        Some(view) if view.serving().is_none() => {
-            Readiness::Starting { stalled: os::clock::now().since(memory.progress_at) }
-        }
+        Some(view) if view.serving().is_none() => Readiness::Starting { stalled: os::clock::now().since(progress_at) },
         _ => Readiness::Ready,
     }
 }

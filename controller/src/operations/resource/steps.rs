@@ -1,10 +1,11 @@
 //! The store transactions of a resource operation. Each writes its effect together with the operation's record.
 
+use api::controller::OperationRecord;
 use api::objects::RESOURCES;
 use controller_core::resource_operation::variables::Edit;
 use controller_core::resource_operation::{Cause, Step};
 use stdx::IntoTree as _;
-use types::datastore::Status;
+use types::datastore::{Status, View};
 use types::provider::Resource;
 use types::resource_operation::{OperationDeployment, OperationPhase, ResourceAction};
 use types::{ApiError, Code, Fault};
@@ -70,7 +71,7 @@ fn deploy(controller: &Controller, snapshot: &Snapshot, target: &TargetApp) -> R
 /// Record a resource that the provider has created. If the app cannot have it, it is marked for deletion.
 pub(super) fn provisioned(controller: &Controller, snapshot: &Snapshot, made: &Made) -> Result<Change, ApiError> {
     let mut record = snapshot.record.clone();
-    let mut resource = new_resource(snapshot, made);
+    let mut resource = new_resource(&record, made);
     secrets::seal_resource(controller, &mut resource)?;
     if snapshot.step != Step::Provision {
         // Another controller got here first. If it has already undone the operation, this call created the resource again.
@@ -132,35 +133,46 @@ pub(super) fn fail(snapshot: &Snapshot, error: ApiError) -> Change {
 }
 
 /// Take a new resource from its app again. An undeleted one stays, because it holds data.
-pub(super) fn undo(controller: &Controller, snapshot: &Snapshot, mut error: ApiError) -> Result<Change, ApiError> {
-    let mut record = snapshot.record.clone();
-    let id = record.operation.resource.to_string();
-    if record.preserves_data {
+pub(super) fn undo(controller: &Controller, snapshot: &Snapshot, error: ApiError) -> Result<Change, ApiError> {
+    if snapshot.record.preserves_data {
+        let id = &snapshot.record.operation.resource;
         let hint = format!("the resource is undeleted; `slipway resource attach {id}` gives the app its variables");
         return Ok(fail(snapshot, error.also(&hint)));
     }
+    delete_new(controller, snapshot.record.clone(), snapshot.resource.clone(), error)
+}
+
+/// Record the failure of an `add`, and have its resource deleted.
+pub(super) fn delete_new(
+    controller: &Controller,
+    mut record: OperationRecord,
+    resource: Option<Resource>,
+    mut error: ApiError,
+) -> Result<Change, ApiError> {
+    let id = record.operation.resource.to_string();
     let mut change = Change::new();
-    if let Some(mut resource) = snapshot.resource.clone() {
+    if let Some(mut resource) = resource {
         change = resources::part(&controller.store, change, &mut resource, &record.operation.app)?;
         let outcome = if resource.apps.is_empty() { "deleted" } else { "detached, because another app uses it" };
         error = error.also(&format!("the new resource {id} was {outcome}"));
         change = put_detached(change, resource);
     } else if api::datastore::view(&controller.store, &id)?.is_some() {
         // Provisioning failed after the datastore was created.
-        change = put_detached(change, new_resource(snapshot, &Made { id, env: [].into() }));
+        change = put_detached(change, new_resource(&record, &Made { id, env: [].into() }));
     }
     record.operation.error = Some(ApiError { retryable: false, ..error });
     Ok(operation::enter(change, record, OperationPhase::Deleting))
 }
 
-fn new_resource(snapshot: &Snapshot, made: &Made) -> Resource {
+pub(super) fn new_resource(record: &OperationRecord, made: &Made) -> Resource {
     Resource {
-        id: snapshot.record.operation.resource.clone(),
-        provider: snapshot.record.operation.provider.clone(),
+        id: record.operation.resource.clone(),
+        provider: record.operation.provider.clone(),
         external_id: made.id.clone(),
         env: made.env.clone(),
         apps: Vec::new(),
         linked: Vec::new(),
+        replaces: Vec::new(),
         unwanted: false,
         created_at: Some(now_text()),
     }
@@ -179,13 +191,16 @@ fn explain(controller: &Controller, snapshot: &Snapshot, cause: Cause) -> ApiErr
         Cause::ResourceDeleted => Fault::ResourceNotFound.error(format!("resource {id} was deleted in the meantime")),
         Cause::Detached => ApiError::new(Code::Conflict, format!("resource {id} was detached in the meantime")),
         Cause::Stalled => Fault::DatastoreNotReady.error(format!("{name} did not start")),
-        Cause::Broken => {
-            let reports = snapshot.datastore.iter().flat_map(|view| view.members.values()).map(|one| &one.report);
-            let why = reports.filter(|one| one.status == Status::Broken).find_map(|one| one.trouble.as_deref());
-            Fault::DatastoreFailed.error(format!("{name}: {}", os::text::plain(why.unwrap_or("a member failed"))))
-        }
+        Cause::Broken => broken(name, snapshot.datastore.as_ref()),
         Cause::NotDeployed(index) => not_deployed(controller, &snapshot.apps[index]),
     }
+}
+
+/// The error of a new datastore that has failed.
+pub(super) fn broken(name: &str, view: Option<&View>) -> ApiError {
+    let reports = view.iter().flat_map(|view| view.members.values()).map(|one| &one.report);
+    let why = reports.filter(|one| one.status == Status::Broken).find_map(|one| one.trouble.as_deref());
+    Fault::DatastoreFailed.error(format!("{name}: {}", os::text::plain(why.unwrap_or("a member failed"))))
 }
 
 fn not_deployed(controller: &Controller, target: &TargetApp) -> ApiError {

@@ -5,7 +5,7 @@ use api::objects::RESOURCE_OPERATIONS;
 use store_client::StoreClient;
 use types::access::Principal;
 use types::resource_operation::{OperationPhase, ResourceOperation};
-use types::{ApiError, AppId};
+use types::{ApiError, AppId, Code};
 
 use crate::records::change::{Caller, Change, json, now_text};
 
@@ -20,6 +20,22 @@ pub(crate) fn of_app(store: &StoreClient, app: &AppId) -> Result<Vec<ResourceOpe
 pub(crate) fn running(store: &StoreClient) -> Result<Vec<ResourceOperation>, ApiError> {
     Ok(RESOURCE_OPERATIONS
         .select(store, |row| Some(row.value.operation).filter(|operation| !operation.phase.is_final()))?)
+}
+
+/// An app's operations that are moving a database in.
+pub(crate) fn moving(store: &StoreClient, app: &AppId) -> Result<Vec<ResourceOperation>, ApiError> {
+    let mut all = of_app(store, app)?;
+    all.retain(|operation| operation.phase == OperationPhase::Moving);
+    Ok(all)
+}
+
+/// The refusal of a change that must wait for a move.
+pub(crate) fn is_moving(operation: &ResourceOperation) -> ApiError {
+    let text = format!("a database is being moved into resource {:.8}", operation.resource.as_str());
+    ApiError::new(Code::Conflict, text).hint(format!(
+        "finish that first, or cancel it with `slipway kill {:.8}`, which also cleans up its source",
+        operation.id
+    ))
 }
 
 pub(crate) fn id_parts(operation: &ResourceOperation) -> [&str; 2] {
@@ -41,8 +57,13 @@ pub(crate) fn put(change: Change, record: &OperationRecord) -> Change {
 pub(crate) fn enter(change: Change, mut record: OperationRecord, phase: OperationPhase) -> Change {
     record.operation.phase = phase;
     record.operation.finished_at = phase.is_final().then(now_text);
-    record.config = record.config.filter(|_| phase == OperationPhase::Provisioning);
-    // Readers of events need only `app-read`, and these two fields can describe other apps.
-    let event = ResourceOperation { error: None, deployments: Vec::new(), ..record.operation.clone() };
+    if phase != OperationPhase::Moving {
+        record.moving = None;
+    }
+    if !matches!(phase, OperationPhase::Provisioning | OperationPhase::Moving) {
+        record.config = None;
+    }
+    // Readers of events need only `app-read`, and these fields can describe other apps or quote a source.
+    let event = ResourceOperation { error: None, deployments: Vec::new(), move_in: None, ..record.operation.clone() };
     put(change, &record).tell(Some(&event.app), "resource_operation", &event.id, json(&event))
 }

@@ -6,6 +6,7 @@ use types::Fault;
 use types::condition::Condition;
 use types::condition::Severity::{Critical, Info, Warning};
 use types::datastore::{Kind, Status, View};
+use types::move_in::Stage;
 
 use super::cluster::crashing_app;
 use super::observation::{Objects, Observation};
@@ -173,7 +174,11 @@ fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Fo
     let evidence = format!("{title} has {ready} of its {} members: {detail}", wanted.members);
     let has_failed = |slot: &u8| matches!(status(slot), Some(Status::Failed | Status::Broken));
     let is_routine = objects.apps.get(&wanted.app).is_some_and(|app| app.is_deploying)
-        || objects.starting.contains(wanted.app.as_str());
+        || objects.adding.iter().any(|operation| {
+            // A move goes on for days after its datastore has started.
+            let is_starting = operation.moving().is_none_or(|progress| progress.stage == Stage::Creating);
+            is_starting && operation.resource.as_str() == wanted.app.as_str()
+        });
     let severity = if is_copying || (is_routine && !unready.iter().any(has_failed)) { Info } else { Warning };
     let is_explained =
         seen.has_absent_host() && unready.iter().all(|slot| seen.is_absent(wanted.seats[slot].host.as_str()));

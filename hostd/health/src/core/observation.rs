@@ -104,8 +104,8 @@ pub struct Objects {
     pub lacks_scheduler: bool,
     /// The datastores.
     pub datastores: Vec<View>,
-    /// The ids of the resources that a running operation adds.
-    pub starting: BTreeSet<String>,
+    /// The running operations that add a resource.
+    pub adding: Vec<types::resource_operation::ResourceOperation>,
     /// The standbys of volumes.
     pub standbys: Vec<api::standbys::Standby>,
     /// The tasks that have a schedule.

@@ -9,11 +9,13 @@ pub enum Capability {
     ProjectSettings,
     /// Projects have revisions, are deployed as a whole, and refuse to abandon data.
     ProjectRevisions,
+    /// A new datastore can take over the data of another server.
+    MoveIn,
 }
 
 impl Capability {
     /// Those of this version.
-    pub const ALL: [Capability; 2] = [Capability::ProjectSettings, Capability::ProjectRevisions];
+    pub const ALL: [Capability; 3] = [Capability::ProjectSettings, Capability::ProjectRevisions, Capability::MoveIn];
 
     /// Its name in the status.
     #[must_use]
@@ -21,6 +23,7 @@ impl Capability {
         match self {
             Capability::ProjectSettings => "project-settings",
             Capability::ProjectRevisions => "project-revisions",
+            Capability::MoveIn => "move-in",
         }
     }
 }

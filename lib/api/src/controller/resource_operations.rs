@@ -26,6 +26,19 @@ pub struct NewResourceOperation {
     /// Settings that are passed to the provider. Only for `add`.
     #[serde(default)]
     pub config: serde_json::Value,
+    /// The data that a new datastore takes over. Only for `add`, with a built-in provider.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub move_in: Option<NewMoveIn>,
+}
+
+/// The source of a database that is moved in.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct NewMoveIn {
+    /// The URL of a running server, or the name of the app's variable that has it. Without one, the client uploads a dump to the move's job.
+    pub from: Option<Confidential>,
+    /// Whether to finish as soon as the copy is ready. A dump always does.
+    pub finish: bool,
 }
 
 /// An operation, with everything that another controller needs to resume it.
@@ -49,4 +62,7 @@ pub struct OperationRecord {
     /// Whether the resource's data must be preserved: a removal moves it to the trash, and a failed `add` leaves it attached.
     #[serde(default)]
     pub preserves_data: bool,
+    /// The state of a move that the API does not show. Dropped when the move ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moving: Option<crate::move_in::MoveInRecord>,
 }

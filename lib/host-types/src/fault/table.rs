@@ -90,6 +90,10 @@ around_findings! {{
         DatastoreFailed = "datastore_failed", Unavailable,
             "A restore, upgrade, backup or switchover did not succeed. The existing data is unchanged.",
             ["`slipway pg logs` shows the database's log; `redis` and `mysql` have the same command"];
+        /// A database could not be moved in.
+        MoveInFailed = "move_in_failed", Conflict,
+            "The source cannot be read, has something that the new database cannot hold, or was written to while the app was stopped. The app stays on its old database.",
+            ["correct the cause in the message; `slipway info` shows whether the move continues, and `--finish` then tries again"];
     }
     "Releases and deployments" {
         /// The release does not exist.

@@ -11,3 +11,6 @@ grant connect on database postgres to app;
 
 -- Sessions belong to logins, and act as app. Without these, it could neither see nor cancel them.
 grant pg_read_all_stats, pg_signal_backend, pg_stat_scan_tables to app;
+
+-- A database that is moved in repeats changes whose triggers have fired on the source. An app could also drop its own triggers.
+grant set on parameter session_replication_role to app;

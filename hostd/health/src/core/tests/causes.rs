@@ -11,6 +11,30 @@ pub(super) fn alerting(inject: impl FnOnce(&mut Observation)) -> Vec<Fault> {
     found.map(|found| testkit::codes::record(found.condition.code)).collect()
 }
 
+/// An `add` for the app, with the progress of a move or without.
+fn addition(resource: &AppId, move_in: &serde_json::Value) -> types::resource_operation::ResourceOperation {
+    let operation = serde_json::json!({
+        "id": RELEASE, "app": SHOP, "action": "add", "provider": RELEASE, "resource": resource, "move_in": move_in,
+        "phase": if move_in.is_null() { "starting" } else { "moving" }, "created_by": "root", "created_at": "",
+    });
+    serde_json::from_value(operation).unwrap()
+}
+
+#[test]
+fn move_that_makes_its_source_keep_its_log_is_a_condition() {
+    let alerts = |method: &str, retained_bytes: u64, quiet_ms: u64| {
+        let progress = serde_json::json!({
+            "source": "db:5432/shop", "method": method, "stage": "ready", "finish": false, "activity": "", "notes": [],
+            "retained_bytes": retained_bytes, "working_ms": NOW_MS - quiet_ms, "restart_ms": 0,
+        });
+        alerting(|seen| objects(seen).adding = vec![addition(&id(DATABASE), &progress)])
+    };
+    assert_eq!(alerts("follow", 50_000_000, MINUTE), []);
+    assert_eq!(alerts("follow", 2_000_000_000, MINUTE), [Fault::MoveInBehind]);
+    assert_eq!(alerts("follow", 0, 4 * MINUTE), [Fault::MoveInBehind]);
+    assert_eq!(alerts("copy", 0, DAY), []);
+}
+
 fn restarts(seen: &mut Observation, app: &str) {
     let warning = Fault::CrashLoop.stamp(&format!("{app}/m1.0a1b2c3d was restarted 3 times and does not stay up"));
     seen.cluster.hosts[0].status.as_mut().unwrap().warnings.push(warning);
@@ -26,7 +50,7 @@ fn member_that_the_platform_creates_or_restarts_is_no_warning() {
         Vec::from_iter(check(&seen).found.into_iter().map(|found| found.condition.severity))
     };
     assert_eq!(severity(|_, _| {}), [Warning]);
-    assert_eq!(severity(|objects, app| objects.starting = [app.to_string()].into()), [Info]);
+    assert_eq!(severity(|objects, app| objects.adding = vec![addition(&app, &serde_json::Value::Null)]), [Info]);
     assert_eq!(severity(|objects, app| objects.apps.get_mut(&app).unwrap().is_deploying = true), [Info]);
 }
 

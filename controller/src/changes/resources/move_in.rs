@@ -1,0 +1,156 @@
+//! Checks the request to move a database in, and takes the request to finish. `operations::resource::move_in` does the rest.
+
+use api::controller::{NewDatastore, NewResourceOperation};
+use api::keyring::Confidential;
+use api::move_in::{DatabaseUrl, MoveInRecord};
+use api::objects::RESOURCE_OPERATIONS;
+use types::app::{App, Map};
+use types::datastore::Kind;
+use types::host::PLACEMENT_FORMAT;
+use types::move_in::{Method, MoveIn, Stage};
+use types::provider::Provider;
+use types::resource_operation::{OperationPhase, ResourceOperation};
+use types::{ApiError, Code, Fault};
+
+use crate::records::change::{Caller, Change};
+use crate::records::cluster::hosts;
+use crate::records::resources::{self, operation};
+use crate::records::secrets;
+use crate::records::state::Controller;
+
+/// The app's current variables, in plain text.
+pub(crate) fn variables(controller: &Controller, app: &App) -> Result<Map, ApiError> {
+    let Some(id) = &app.release else { return Ok(Map::new()) };
+    Ok(secrets::open(controller, controller.release(id.as_str())?.value)?.env)
+}
+
+/// The name of the variable that gets a new datastore's URL.
+pub(crate) fn main_variable(kind: Kind, new: &NewDatastore) -> String {
+    format!("{}_URL", new.alias.as_deref().unwrap_or(kind.engine().variable_prefix))
+}
+
+/// The first state of the move that a request asks for, if it does.
+pub(super) fn begin(
+    controller: &Controller,
+    (app, provider): (&App, &Provider),
+    id: &str,
+    new: &NewResourceOperation,
+) -> Result<Option<(MoveIn, MoveInRecord)>, ApiError> {
+    let Some(asked) = &new.move_in else { return Ok(None) };
+    let kind =
+        provider.built_in().ok_or_else(|| ApiError::invalid("the source", "is only for postgres, mysql and redis"))?;
+    check_app(controller, app, kind, &new.config)?;
+    let mut source = asked.from.as_ref().map(|from| source_url(controller, app, &from.0)).transpose()?;
+    let url = source.as_deref().map(DatabaseUrl::parse).transpose()?;
+    url.as_ref().map_or(Ok(()), |url| check_source(url, kind))?;
+    secrets::seal_texts(controller, id, source.iter_mut())?;
+    let now_ms = os::clock::wall().unix_millis();
+    let progress = MoveIn {
+        source: url.as_ref().map(DatabaseUrl::address).unwrap_or_default(),
+        method: if url.is_some() { None } else { Some(Method::Dump) },
+        stage: Stage::Checking,
+        finish: asked.finish || url.is_none(),
+        job: None,
+        activity: String::new(),
+        error: None,
+        notes: Vec::new(),
+        retained_bytes: None,
+        working_ms: now_ms,
+        rehearsal_ms: None,
+        restart_ms: 0,
+        pause_ms: None,
+        setback: None,
+    };
+    let record =
+        MoveInRecord { source: source.map(Confidential), serial: 1, stage_ms: now_ms, ..MoveInRecord::default() };
+    Ok(Some((progress, record)))
+}
+
+fn check_app(controller: &Controller, app: &App, kind: Kind, config: &serde_json::Value) -> Result<(), ApiError> {
+    // Both came in one release.
+    hosts::need_placement(&controller.store, "moving a database in")?;
+    if let Some(job) = hosts::controller_before(controller, PLACEMENT_FORMAT)? {
+        let error = Fault::VersionsDiffer.error(format!("controller {job} has a version without moving a database in"));
+        return Err(error.hint("finish the upgrade of the cluster first"));
+    }
+    if app.preview.is_some() {
+        return Err(ApiError::invalid("the app", "is a preview, whose data is temporary"));
+    }
+    let new: Option<NewDatastore> = serde_json::from_value(config.clone()).unwrap_or_default();
+    let new = new.unwrap_or_default();
+    if new.fork.is_some() || new.fork_url.is_some() {
+        return Err(ApiError::invalid("the source", "cannot be given for a fork"));
+    }
+    let name = main_variable(kind, &new);
+    let moving = operation::moving(&controller.store, &app.id)?;
+    if let Some(row) =
+        resources::of_app(&controller.store, &app.id)?.iter().find(|row| row.value.env.contains_key(&name))
+    {
+        if let Some(other) = moving.iter().find(|other| other.resource == row.value.id) {
+            return Err(operation::is_moving(other));
+        }
+        let error = Fault::NameTaken.error(format!("another resource of app {} has the variable {name}", app.name));
+        return Err(error.hint(format!(
+            "give the new one other names with --as NAME; if the old one has no data that you need, `slipway resource remove {:.8}` removes it",
+            row.value.id.as_str()
+        )));
+    }
+    Ok(())
+}
+
+/// The URL itself, or the value of the app's variable with that name.
+fn source_url(controller: &Controller, app: &App, from: &str) -> Result<String, ApiError> {
+    if !from.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+        return Ok(from.to_owned());
+    }
+    let missing =
+        || ApiError::invalid("the source", &format!("is no URL, no file, and no variable of app {}", app.name));
+    variables(controller, app)?.remove(from).ok_or_else(missing)
+}
+
+fn check_source(url: &DatabaseUrl, kind: Kind) -> Result<(), ApiError> {
+    if url.kind != kind {
+        let error =
+            ApiError::invalid("the source", &format!("is the URL of {}, not of {}", url.kind.as_str(), kind.as_str()));
+        return Err(error.hint(format!("use `slipway resource add {}`", url.kind.as_str())));
+    }
+    if url.host == "localhost" || url.host.starts_with("127.") {
+        let error = ApiError::invalid("the source", &format!("is {}, which in a job is that job itself", url.host));
+        return Err(error.hint(format!(
+            "give an address that the app can reach, or a dump; `slipway network open {}` opens a port of the hosts to the app",
+            url.port
+        )));
+    }
+    if kind != Kind::Redis && (url.database.is_empty() || url.user.is_empty()) {
+        return Err(ApiError::invalid(
+            "the source",
+            "must name a user and a database: SCHEME://USER:PASSWORD@HOST/DATABASE",
+        ));
+    }
+    Ok(())
+}
+
+/// Have a move finish as soon as its copy is ready.
+pub(crate) fn finish(
+    controller: &Controller,
+    caller: &Caller,
+    app: &str,
+    id: &str,
+) -> Result<ResourceOperation, ApiError> {
+    let (operation, _) = controller.writer.commit(caller, || {
+        let app = controller.app(app)?.value;
+        let row = RESOURCE_OPERATIONS.get(&controller.store, &[app.id.as_str(), id])?;
+        let mut record = row.ok_or_else(|| ApiError::not_found("resource operation", id))?.value;
+        let is_open = record.operation.phase == OperationPhase::Moving && record.operation.error.is_none();
+        match &mut record.operation.move_in {
+            // A retry after a lost response.
+            Some(progress) if progress.finish => Ok((Change::new(), record.operation)),
+            Some(progress) if is_open => {
+                (progress.finish, progress.setback) = (true, None);
+                Ok((operation::enter(Change::new(), record.clone(), OperationPhase::Moving), record.operation))
+            }
+            _ => Err(ApiError::new(Code::Conflict, format!("operation {id:.8} is not moving a database in"))),
+        }
+    })?;
+    Ok(operation)
+}

@@ -1,0 +1,143 @@
+//! Creates the datastore of a move, so that it fits its source.
+
+use api::controller::NewDatastore;
+use api::move_in::{DatabaseUrl, with_resource};
+use api::overview::ANSWER_MAX;
+use types::app::Map;
+use types::datastore::Kind;
+use types::move_in::{Method, Stage};
+use types::stack::PostgresServer;
+use types::units::format_size;
+use types::{ApiError, Code, Fault};
+
+use super::super::steps::new_resource;
+use super::job;
+use super::observe::Snapshot;
+use crate::changes::resources::move_in::{main_variable, variables};
+use crate::changes::resources::provider;
+use crate::records::change::Change;
+use crate::records::cluster::hosts;
+use crate::records::resources::{self, Made, datastores, operation};
+use crate::records::secrets;
+use crate::records::state::Controller;
+
+/// The only settings that are taken from a job's report.
+const SETTINGS: [&str; 3] = ["sql_mode", "transaction_isolation", "maxmemory_policy"];
+
+/// The settings that the user gave.
+fn requested(controller: &Controller, seen: &Snapshot) -> Result<NewDatastore, ApiError> {
+    let mut config = seen.record.config.clone().map(|config| config.0);
+    secrets::open_texts(controller, &seen.record.operation.id, config.iter_mut())?;
+    let new: Option<NewDatastore> = serde_json::from_slice(config.unwrap_or_default().as_bytes()).map_err(|_| {
+        ApiError::new(Code::SecretKeyMissing, "the key that sealed the resource's settings is gone")
+            .hint("run the command again")
+    })?;
+    Ok(new.unwrap_or_default())
+}
+
+/// The URL that the app has in the variable that the datastore takes over, and that of the source.
+fn replaced_urls(controller: &Controller, seen: &Snapshot, new: &NewDatastore) -> Result<Vec<DatabaseUrl>, ApiError> {
+    let own = variables(controller, &seen.app)?.remove(&main_variable(seen.kind, new));
+    let urls = own.into_iter().chain(job::source(controller, seen)?).filter_map(|url| DatabaseUrl::parse(&url).ok());
+    Ok(urls.filter(|url| url.kind == seen.kind).collect())
+}
+
+/// Create the datastore. The source decides what the user has left open.
+pub(super) fn make(controller: &Controller, seen: &Snapshot) -> Result<Made, ApiError> {
+    let (mut new, facts) = (requested(controller, seen)?, &seen.moving.facts);
+    if seen.kind == Kind::Postgres {
+        let major = new.postgres(seen.kind)?.version.unwrap_or(PostgresServer::DEFAULT.major);
+        if let Some(theirs) = facts.major.filter(|theirs| *theirs > major) {
+            let error =
+                Fault::MoveInFailed.error(format!("the source is PostgreSQL {theirs}, which is newer than {major}"));
+            return Err(error.hint(format!("choose --version {theirs} or a later one")));
+        }
+        new.locale = new.locale.or(facts.locale.clone());
+        new.postgis = new.postgis.or(Some(facts.has_postgis));
+        if replaced_urls(controller, seen, &new)?.first().is_some_and(|url| url.scheme == "postgres") {
+            new.scheme.get_or_insert_with(|| "postgres".to_owned());
+        }
+    }
+    let config = serde_json::to_value(&new).expect("settings are JSON");
+    provider::make(
+        controller,
+        &operation::caller(&seen.record),
+        &seen.provider,
+        &seen.record.operation.resource,
+        &config,
+    )
+}
+
+/// The change that attaches the new datastore, so that the job can reach it. The app's variables stay as they are.
+pub(super) fn attach(controller: &Controller, mut now: Snapshot, made: &Made) -> Result<Change, ApiError> {
+    let replaced = replaced_urls(controller, &now, &requested(controller, &now)?)?;
+    let mut resource = new_resource(&now.record, made);
+    resource.replaces = replaced.iter().map(DatabaseUrl::address).collect();
+    resource.replaces.dedup();
+    let left_behind = left_behind(controller, &now, &made.env, &replaced)?;
+    if !left_behind.is_empty() {
+        now.note(format!(
+            "warning: these variables name the old server, and will not be changed: {}; the app must use the new URL instead",
+            left_behind.join(", ")
+        ));
+    }
+    secrets::seal_resource(controller, &mut resource)?;
+    let mut wanted = datastores::view(controller, &made.id)?.wanted;
+    for name in SETTINGS {
+        let Some(value) = now.moving.facts.settings.get(name).cloned() else { continue };
+        now.note(match controller_core::datastore::set(&mut wanted, name, &value) {
+            Ok(()) => format!("the new database has its setting {name}"),
+            Err(error) => format!("left out: the setting {name} ({})", error.message),
+        });
+    }
+    if let (Some(major), Some(_)) = (wanted.postgres.version, now.moving.facts.major) {
+        let locale = wanted.postgres.locale.as_deref().unwrap_or(types::datastore::PostgresSpec::DEFAULT_LOCALE);
+        now.note(format!("the new database is PostgreSQL {major}, with the locale {locale}"));
+    }
+    now.progress.method.get_or_insert(if now.moving.facts.can_follow { Method::Follow } else { Method::Copy });
+    let change =
+        resources::join(controller, datastores::want(Change::new(), &wanted), &now.provider, &mut resource, &now.app)?;
+    Ok(now.enter(resources::put(change, &resource, "resource"), Stage::Creating))
+}
+
+/// The variables that would still have the old server's host after the move, unless they are URLs of other databases there.
+fn left_behind(
+    controller: &Controller,
+    now: &Snapshot,
+    resource: &Map,
+    replaced: &[DatabaseUrl],
+) -> Result<Vec<String>, ApiError> {
+    let Some(id) = &now.app.release else { return Ok(Vec::new()) };
+    let release = secrets::open(controller, controller.release(id.as_str())?.value)?;
+    let addresses = Vec::from_iter(replaced.iter().map(DatabaseUrl::address));
+    let names_source = |value: &String| match DatabaseUrl::parse(value) {
+        Ok(url) => addresses.contains(&url.address()),
+        Err(_) => {
+            let mut words =
+                value.split(|character: char| !character.is_ascii_alphanumeric() && !"-._".contains(character));
+            words.any(|word| replaced.iter().any(|url| url.host.eq_ignore_ascii_case(word)))
+        }
+    };
+    let after = with_resource(&release.env, resource, &addresses);
+    let all = after.iter().chain(release.processes.values().flat_map(|process| &process.env));
+    Ok(all.filter(|(_, value)| names_source(value)).map(|(name, _)| name.clone()).collect())
+}
+
+/// Refuse a source that does not fit the disk of a member, with half as much again for the log and the first backup.
+pub(super) fn check_space(controller: &Controller, seen: &Snapshot) -> Result<(), ApiError> {
+    let needed = seen.moving.facts.bytes.saturating_add(seen.moving.facts.bytes / 2);
+    for slot in seen.datastore.iter().flat_map(|view| view.wanted.seats.values()) {
+        let status = hosts::client(controller, &slot.host).timeout(Some(ANSWER_MAX)).call(&api::host::STATUS, &[], &());
+        let free = status.map_err(|error| hosts::told(&slot.host, error))?.disk_free_bytes;
+        if free < needed {
+            let text = format!(
+                "the data needs {} on host {}, which has {} free",
+                format_size(needed),
+                slot.host,
+                format_size(free)
+            );
+            return Err(Fault::MoveInFailed.error(text).hint("free disk space there, or give the host a larger disk"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,218 @@
+//! The URL of a database server, as apps have it in their variables.
+
+use rpc::endpoint::{percent_decode, percent_encode};
+use types::ApiError;
+use types::app::Map;
+use types::datastore::Kind;
+
+/// The longest URL. A token of a cloud's identity service takes about 2,000 bytes.
+const BYTES_MAX: usize = 8_192;
+
+/// The parts of a URL, decoded. None has a control character.
+#[derive(Clone, PartialEq, Eq)]
+#[expect(missing_debug_implementations, reason = "it holds a password")]
+pub struct DatabaseUrl {
+    /// The engine that the scheme names.
+    pub kind: Kind,
+    /// The scheme, with the driver's name if it has one: `postgresql+psycopg`.
+    pub scheme: String,
+    /// The user; may be empty.
+    pub user: String,
+    /// The password; may be empty.
+    pub password: String,
+    /// A host name in lower case, or an IPv4 address.
+    pub host: String,
+    /// The port, or else the engine's usual one.
+    pub port: u16,
+    /// The path without its slash; may be empty.
+    pub database: String,
+    /// The query, with its names in lower case.
+    pub options: Map,
+}
+
+fn invalid(why: &str) -> ApiError {
+    ApiError::invalid("the source", why)
+}
+
+fn decoded(text: &str) -> Result<String, ApiError> {
+    match percent_decode(text) {
+        Some(plain) if !plain.contains(char::is_control) => Ok(plain),
+        Some(_) => Err(invalid("has a control character")),
+        None => Err(invalid("has a % that begins no escape; write a % in a password as %25")),
+    }
+}
+
+fn kind_of(scheme: &str) -> Option<Kind> {
+    match scheme.split('+').next()? {
+        "postgres" | "postgresql" | "postgis" => Some(Kind::Postgres),
+        "mysql" | "mysql2" | "mariadb" | "trilogy" => Some(Kind::Mysql),
+        "redis" | "rediss" => Some(Kind::Redis),
+        _ => None,
+    }
+}
+
+impl DatabaseUrl {
+    /// Parse `SCHEME://USER:PASSWORD@HOST:PORT/DATABASE?NAME=VALUE`, of which only the scheme and the host are required.
+    ///
+    /// # Errors
+    /// If the text is no such URL. The message does not quote it.
+    pub fn parse(text: &str) -> Result<DatabaseUrl, ApiError> {
+        if text.len() > BYTES_MAX {
+            return Err(invalid(&format!("is longer than {BYTES_MAX} bytes")));
+        }
+        let unknown = || invalid("must begin with postgres://, mysql://, redis:// or rediss://");
+        let (scheme, rest) = text.trim().split_once("://").ok_or_else(unknown)?;
+        let is_plain = scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+_".contains(&byte));
+        let (Some(kind), true) = (kind_of(scheme), is_plain) else { return Err(unknown()) };
+        // People paste passwords without escaping them.
+        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (server, database) = rest.split_once('/').unwrap_or((rest, ""));
+        if server.starts_with('[') {
+            return Err(invalid("has an IPv6 address, and jobs have only IPv4"));
+        }
+        let (host, port) = match server.split_once(':') {
+            Some((host, port)) => {
+                (host, port.parse().map_err(|_| invalid("must have one host, and a number as its port"))?)
+            }
+            None => (server, kind.engine().ports[0]),
+        };
+        let is_name = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+        if !is_name || host.is_empty() || host.starts_with('-') {
+            return Err(invalid("must have a host name or an IPv4 address"));
+        }
+        let mut options = Map::new();
+        for (name, value) in query.split('&').filter_map(|pair| pair.split_once('=')) {
+            options.insert(decoded(name)?.to_ascii_lowercase(), decoded(value)?);
+        }
+        Ok(DatabaseUrl {
+            kind,
+            scheme: scheme.to_owned(),
+            user: options.remove("user").map_or_else(|| decoded(user), Ok)?,
+            password: options.remove("password").map_or_else(|| decoded(password), Ok)?,
+            host: host.to_ascii_lowercase(),
+            port,
+            database: decoded(database)?,
+            options,
+        })
+    }
+
+    /// The host and the port, with the database unless this is Redis, all of whose databases are moved together.
+    #[must_use]
+    pub fn address(&self) -> String {
+        match self.kind {
+            Kind::Redis => format!("{}:{}", self.host, self.port),
+            Kind::Postgres | Kind::Mysql => format!("{}:{}/{}", self.host, self.port, self.database),
+        }
+    }
+}
+
+/// An app's variables `env` after a move into the resource with the variables `resource`. Those are set, and every other URL with one
+/// of the `replaced` addresses leads to the resource too.
+///
+/// A replaced URL keeps its scheme, which may choose the app's driver, and the number of its Redis database.
+#[must_use]
+pub fn with_resource(env: &Map, resource: &Map, replaced: &[String]) -> Map {
+    let mut after = env.clone();
+    after.extend(resource.clone());
+    let main = resource.iter().filter(|(name, _)| name.ends_with("_URL")).min_by_key(|(name, _)| name.len());
+    let Some((_, rest)) = main.and_then(|(_, url)| url.split_once("://")) else { return after };
+    for (name, value) in env {
+        let Ok(old) = DatabaseUrl::parse(value) else { continue };
+        let is_other_service = resource.contains_key(name) && main.is_some_and(|(main, _)| main != name);
+        if is_other_service || !replaced.contains(&old.address()) {
+            continue;
+        }
+        let url = match old.kind {
+            Kind::Redis if matches!(old.database.as_str(), "" | "0") => format!("redis://{rest}"),
+            Kind::Redis => format!("redis://{rest}/{}", old.database),
+            Kind::Postgres | Kind::Mysql => format!("{}://{rest}", old.scheme),
+        };
+        // Prisma names its schema there.
+        let schema = old.options.get("schema").filter(|name| *name != "public");
+        let schema = schema.map(|name| format!("?schema={}", percent_encode(name)));
+        after.insert(name.clone(), url + &schema.unwrap_or_default());
+    }
+    after
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn map(pairs: &[(&str, &str)]) -> Map {
+        Map::from_iter(pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())))
+    }
+
+    #[test]
+    fn urls_are_read_as_providers_print_them() {
+        for (text, user, password, address) in [
+            ("postgres://u:p%40ss@DB.example:6543/shop?sslmode=require", "u", "p@ss", "db.example:6543/shop"),
+            ("postgresql+psycopg://u:a/b?c@d@10.0.0.5/shop", "u", "a/b?c@d", "10.0.0.5:5432/shop"),
+            ("postgresql://db/shop?user=u&password=p", "u", "p", "db:5432/shop"),
+            ("mysql2://u:p@db/shop?reconnect=true", "u", "p", "db:3306/shop"),
+            ("rediss://:p@cache:6380/2", "", "p", "cache:6380"),
+        ] {
+            let url = DatabaseUrl::parse(text).unwrap();
+            assert_eq!((url.user.as_str(), url.password.as_str(), url.address().as_str()), (user, password, address));
+        }
+    }
+
+    #[test]
+    fn refusal_names_the_cause_and_not_the_password() {
+        for (text, cause) in [
+            ("https://u:s3cret@db/shop", "must begin with"),
+            ("postgres://u:s3cret@[::1]/shop", "IPv6"),
+            ("postgres://u:s3cret@a:1,b:2/shop", "one host"),
+            ("postgres://u:s3cret@%2Fvar%2Frun/shop", "host name"),
+            ("postgres://u:s3cret%@db/shop", "%25"),
+            ("mysql://u:s3cret%0A@db/shop", "control character"),
+        ] {
+            let message = DatabaseUrl::parse(text).err().unwrap().message;
+            assert!(message.contains(cause) && !message.contains("s3cret"), "{text}: {message}");
+        }
+    }
+
+    #[test]
+    fn fuzz_urls_never_give_a_part_that_could_be_an_option_or_a_line() {
+        let whole = b"postgres://u:p%40ss@db.example:6543/shop?sslmode=require&user=x";
+        let (mut rng, mut accepted) = (stdx::Rng::new(67), 0);
+        for _ in 0..20_000 {
+            let mut changed = whole.to_vec();
+            (0..3).for_each(|_| changed[rng.index(whole.len())] = b"%0A-/:@?&=\n["[rng.index(12)]);
+            let Ok(url) = DatabaseUrl::parse(&String::from_utf8_lossy(&changed)) else { continue };
+            let parts = [&url.user, &url.password, &url.database].into_iter().chain(url.options.values());
+            assert!(parts.into_iter().all(|part| !part.contains('\n')) && !url.host.starts_with(['-', '/']));
+            accepted += 1;
+        }
+        assert!(accepted > 1_000, "{accepted}");
+    }
+
+    #[test]
+    fn every_url_of_the_source_follows_the_move_and_no_other() {
+        let resource = map(&[("DATABASE_URL", "postgresql://u2:b@new:5432/app"), ("DATABASE_POOL_URL", "pool")]);
+        let other = ("REPORTS_URL", "postgres://u:a@old/reports");
+        let before = map(&[
+            ("DATABASE_URL", "postgres://u:a@old:5432/shop?sslmode=require"),
+            ("DATABASE_POOL_URL", "postgres://u:a@old/shop"),
+            ("ROSE_URL", "postgresql+asyncpg://v:c@old/shop?schema=a"),
+            other,
+        ]);
+        let after = map(&[
+            ("DATABASE_URL", "postgres://u2:b@new:5432/app"),
+            ("DATABASE_POOL_URL", "pool"),
+            ("ROSE_URL", "postgresql+asyncpg://u2:b@new:5432/app?schema=a"),
+            other,
+        ]);
+        assert_eq!(with_resource(&before, &resource, &["old:5432/shop".to_owned()]), after);
+    }
+
+    #[test]
+    fn redis_url_keeps_its_database() {
+        let resource = map(&[("REDIS_URL", "redis://u2:b@new:6379")]);
+        let before = map(&[("REDIS_URL", "rediss://:a@old/3"), ("QUEUE", "rediss://:a@old")]);
+        let after = map(&[("REDIS_URL", "redis://u2:b@new:6379/3"), ("QUEUE", "redis://u2:b@new:6379")]);
+        assert_eq!(with_resource(&before, &resource, &["old:6379".to_owned()]), after);
+    }
+}

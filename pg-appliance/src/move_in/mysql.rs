@@ -1,0 +1,194 @@
+//! Copies a database of MySQL or MariaDB with `mariadb-dump`, and compares the tables.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use api::dumps::{MYSQL_LOGIN, MYSQL_RESTORE};
+use api::move_in::{DatabaseUrl, Facts};
+use os::file::Durability;
+use types::app::Map;
+use types::units::format_size;
+
+use super::program::{Program, as_unreachable, bash};
+use super::{Context, Pass, Result, TaskError, counted, differs, listed, mailbox};
+
+/// The offsets of the server's time zone from UTC, in January and in July.
+const OFFSETS: &str = "select timestampdiff(minute, '2020-01-01', from_unixtime(1577836800)), \
+                       timestampdiff(minute, '2020-07-01', from_unixtime(1593561600))";
+
+const OF_DATABASE: &str = "where table_schema = database()";
+
+/// A server, with the option file that has its login.
+struct Server {
+    subject: &'static str,
+    options: PathBuf,
+    database: String,
+}
+
+fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+impl Server {
+    fn new(subject: &'static str, file: &str, url: &DatabaseUrl) -> Result<Server> {
+        let value = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+        let mode = url.options.get("ssl-mode").or(url.options.get("sslmode")).map(|mode| mode.to_ascii_lowercase());
+        let tls = match mode.as_deref() {
+            Some(mode) if mode.starts_with("verify") => "ssl-verify-server-cert",
+            _ => "disable-ssl-verify-server-cert",
+        };
+        let text = format!(
+            "[client]\nprotocol=tcp\nhost={}\nport={}\nuser={}\npassword={}\n{tls}\ndefault-character-set=utf8mb4\n\
+             max-allowed-packet=1G\n[mariadb-client]\nconnect-timeout=10\n",
+            url.host,
+            url.port,
+            value(&url.user),
+            value(&url.password)
+        );
+        let options = Path::new(mailbox::DIR).join(file);
+        os::file::replace(&options, text.as_bytes(), 0o600, Durability::Atomic)
+            .map_err(|error| TaskError::Failed(os::text::chain(&error)))?;
+        let server = Server { subject, options, database: url.database.clone() };
+        let cipher = server.rows_outside("show session status like 'Ssl_cipher'").map_err(as_unreachable)?.concat();
+        if mode.is_some_and(|mode| mode.starts_with("require")) && cipher.get(1).is_none_or(String::is_empty) {
+            return Err(TaskError::Refused(format!("{subject} offers no TLS, which its URL requires")));
+        }
+        Ok(server)
+    }
+
+    fn source(context: &Context) -> Result<Server> {
+        Server::new("the source", "source.cnf", &context.source()?)
+    }
+
+    fn target(context: &Context) -> Result<Server> {
+        Server::new("the new database", "target.cnf", &context.target()?)
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        command.arg(format!("--defaults-file={}", self.options.display()));
+        command
+    }
+
+    fn rows_outside(&self, sql: &str) -> Result<Vec<Vec<String>>> {
+        let mut client = self.command("mariadb");
+        client.args(["--batch", "--binary-mode", "--skip-column-names", "--skip-print-query-on-error"]);
+        let (output, _) = Program::run(self.subject, &mut client, sql.as_bytes())?;
+        let row = |line: &str| line.split('\t').map(str::to_owned).collect();
+        Ok(String::from_utf8_lossy(&output).lines().map(row).collect())
+    }
+
+    /// The rows of statements that run in the database.
+    fn rows(&self, sql: &str) -> Result<Vec<Vec<String>>> {
+        self.rows_outside(&format!("use {};\n{sql}", quoted(&self.database)))
+    }
+}
+
+pub(super) fn check(context: &Context) -> Result<Facts> {
+    let source = Server::source(context)?;
+    let found = source.rows(&format!(
+        "select version(), @@global.sql_mode, @@global.read_only, count(*), coalesce(sum(data_length + index_length), 0) \
+         from information_schema.tables {OF_DATABASE} and table_type <> 'VIEW'"
+    ))?;
+    let Some([version, sql_mode, is_read_only, tables, bytes]) = found.first().map(Vec::as_slice) else {
+        return Err(TaskError::Refused("the source has returned no version".to_owned()));
+    };
+    let (tables, bytes) = (counted(tables.parse().unwrap_or(0), "table"), bytes.parse().unwrap_or(0));
+    context.report.note(format!("the source is MySQL {version}, with {tables} in {}", format_size(bytes)));
+    context.report.note("left out: its users and their grants (the app owns everything)".to_owned());
+    if is_read_only != "0" && is_read_only != "OFF" {
+        let text = "warning: the source is read-only; if it is a replica, it may lack the app's last writes";
+        context.report.note(text.to_owned());
+    }
+    // With that mode, MariaDB refuses queries that MySQL accepts.
+    let is_kept = |mode: &&str| *mode != "ONLY_FULL_GROUP_BY" || version.contains("MariaDB");
+    let modes = Vec::from_iter(sql_mode.split_terminator(',').filter(is_kept)).join(",");
+    let mut settings = Map::from([("sql_mode".to_owned(), if modes.is_empty() { "none".to_owned() } else { modes })]);
+    let isolation =
+        source.rows("show global variables where variable_name in ('transaction_isolation', 'tx_isolation')")?;
+    settings.extend(isolation.into_iter().filter_map(|mut row| Some(("transaction_isolation".to_owned(), row.pop()?))));
+    if source.rows(OFFSETS)?.concat() != ["0", "0"] {
+        let text = "warning: the source's time zone is not UTC, and the new server's is; \
+                    NOW() and TIMESTAMP columns then read differently, unless the app sets time_zone for its sessions";
+        context.report.note(text.to_owned());
+    }
+    Ok(Facts { bytes, settings, ..Facts::default() })
+}
+
+/// Create the database anew, with the character set of the source.
+pub(super) fn empty(context: &Context) -> Result<()> {
+    let defaults = Server::source(context)?.rows("select @@character_set_database, @@collation_database")?.concat();
+    let [characters, collation] = defaults.as_slice() else {
+        return Err(TaskError::Failed("the source has returned no character set".to_owned()));
+    };
+    let create = format!("create database app character set {} collate {}", quoted(characters), quoted(collation));
+    Server::target(context)?.rows_outside(&format!("drop database if exists app; {create}")).map(drop)
+}
+
+pub(super) fn copy(context: &Context, pass: Pass) -> Result<()> {
+    let (source, target) = (Server::source(context)?, Server::target(context)?);
+    context.report.working("dumping the source");
+    let mut dump = source.command("mariadb-dump");
+    dump.args([
+        "--single-transaction",
+        "--routines",
+        "--events",
+        "--hex-blob",
+        "--no-tablespaces",
+        "--",
+        &source.database,
+    ]);
+    let mut load = bash(&["exec >&2\n", MYSQL_LOGIN, MYSQL_RESTORE].concat(), context.target_text());
+    let (mut dump, _, mut output) = Program::start(source.subject, &mut dump)?;
+    let (mut load, mut input, _) = Program::start(target.subject, &mut load)?;
+    if std::io::copy(&mut output, &mut input).is_err() {
+        return Err(load.failure());
+    }
+    dump.end()?;
+    drop(input);
+    context.report.working("loading the dump");
+    load.end()?.into_iter().filter(|line| line.starts_with("left out: ")).for_each(|line| context.report.note(line));
+    context.report.working("comparing the tables");
+    let (tables, different) = compare(&source, &target)?;
+    match pass {
+        // The app writes meanwhile.
+        Pass::Rehearsal => {}
+        Pass::Final if different.is_empty() => {
+            context.report.note(format!("compared {} after the last write: all are equal", counted(tables, "table")));
+        }
+        Pass::Final => return Err(differs(&listed(&different))),
+    }
+    Ok(())
+}
+
+/// The number of tables, and the names of those whose rows differ. `CHECKSUM TABLE` differs between MySQL and MariaDB.
+fn compare(source: &Server, target: &Server) -> Result<(usize, Vec<String>)> {
+    let text = |hex: &String| {
+        String::from_utf8_lossy(&data_encoding::HEXUPPER.decode(hex.as_bytes()).unwrap_or_default()).into_owned()
+    };
+    let mut tables: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let views = source.rows(&format!("select hex(table_name) from information_schema.views {OF_DATABASE}"))?.concat();
+    let columns = format!("select hex(table_name), hex(column_name) from information_schema.columns {OF_DATABASE}");
+    for row in source.rows(&columns)? {
+        if let [table, column] = row.as_slice()
+            && !views.contains(table)
+        {
+            let value = format!("ifnull(crc32(cast({} as binary)), '')", quoted(&text(column)));
+            tables.entry(text(table)).or_default().push(value);
+        }
+    }
+    let mut sql = "set time_zone = '+00:00';\n".to_owned();
+    for (table, values) in &tables {
+        sql += &format!("select count(*), sum(crc32(concat_ws(',', {}))) from {};\n", values.join(", "), quoted(table));
+    }
+    let (theirs, ours) = std::thread::scope(|scope| {
+        let theirs = os::thread::scoped(scope, "checksums", || source.rows(&sql));
+        let ours = target.rows(&sql);
+        (theirs.ok().and_then(|thread| thread.join().ok()), ours)
+    });
+    let (theirs, ours) = (theirs.unwrap_or_else(|| source.rows(&sql))?, ours?);
+    let is_equal = |index: usize| theirs.get(index).is_some() && theirs.get(index) == ours.get(index);
+    let different = tables.keys().enumerate().filter(|(index, _)| !is_equal(*index));
+    Ok((tables.len(), different.map(|(_, name)| name.clone()).collect()))
+}
