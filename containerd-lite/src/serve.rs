@@ -32,8 +32,10 @@ use crate::supervisor::JobView;
 mod fill;
 mod log;
 mod moves;
+mod old_binary;
 mod probes;
 mod progress;
+mod reboot;
 mod rename;
 mod searches;
 mod services;
@@ -72,6 +74,12 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         })
         .raw(&endpoints::STACK_FILES, stack_files)
         .on(&endpoints::STACK_PRUNE, prune_stack)
+        .on(&endpoints::STACK_CHECK, |agent, call, layers| {
+            Ok(stack::updates::check(&stack_options(agent, call)?, &layers))
+        })
+        .on(&endpoints::REBOOT, |agent, call, ()| {
+            reboot::start(&agent.shared.options.operator_env, call.param(0), call.param(1))
+        })
         .on(&endpoints::LAYER_FETCH, |agent, call, ()| fetch_layer(agent, call))
         .on(&endpoints::LAYERS_FETCH, |agent, _, job| agent.shared.tools.prefetch(&job.layers, job.form))
         .raw(&endpoints::STEP_LAYER, steps::layer)
@@ -124,6 +132,9 @@ fn status(agent: &Agent) -> Result<HostStatus, ApiError> {
         memory_available_bytes: os::memory::available_bytes().unwrap_or(0),
         system_memory: jobs.iter().filter_map(system_memory).collect(),
         standbys: crate::standbys::reports(agent),
+        boot: reboot::boot(),
+        reboot: reboot::need(&shared.options.operator_env),
+        old_binary_apps: old_binary::apps(&shared.options.binary, &jobs),
         clock_ms: os::clock::wall().unix_millis(),
     })
 }
@@ -384,7 +395,8 @@ fn prune_stack(agent: &Agent, call: &Call, mut used: Vec<Digest>) -> Result<(), 
     let generation = call.param(0).parse().map_err(|_| ApiError::invalid("generation", "is not a number"))?;
     let running = agent.jobs()?.into_iter().filter(|job| !job.status.state.is_down());
     used.extend(running.flat_map(|job| job.claim.spec.layers.clone()));
-    let pruned = stack::prune(&StackOptions { generation, ..agent.shared.tools.stack.clone() }, &used);
+    let options = StackOptions { generation, ..agent.shared.tools.stack.clone() };
+    let pruned = stack::prune(&options, call.number("abandoned")?, &used);
     pruned.map_err(|error| ApiError::new(Code::LayerFailed, os::text::chain(&error)))
 }
 

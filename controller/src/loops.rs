@@ -16,5 +16,6 @@ pub(crate) mod periodic;
 mod previews;
 mod resources;
 pub(crate) mod sleep;
+mod stack;
 mod standbys;
 mod trash;

@@ -10,6 +10,7 @@ pub(crate) mod preview;
 mod resource;
 pub(crate) mod restore;
 mod runner;
+mod stack_update;
 mod trash;
 mod volume_move;
 
@@ -30,6 +31,7 @@ const KINDS: &[Kind] = &[
     Kind::of::<preview::Preparation>(),
     Kind::of::<resource::ResourceChange>(),
     Kind::of::<restore::ClusterRestore>(),
+    Kind::of::<stack_update::Update>(),
     Kind::of::<trash::TrashChange>(),
     Kind::of::<volume_move::Move>(),
 ];

@@ -55,7 +55,7 @@ pub(crate) const TABLE: &[Page] = &[
     page("/apps/:app/volumes", "volumes", AppRead, data::volumes),
     page("/apps/:app/run", "run", AppDeploy, |_| Ok(json!({}))),
     page("/apps/:app/settings", "settings", AppRead, |request| list("routes", request.of_app(&endpoints::ROUTES))),
-    page("/hosts", "hosts", ClusterAdmin, |request| list("hosts", request.get(&endpoints::HOSTS, &[], &[]))),
+    page("/hosts", "hosts", ClusterAdmin, cluster::hosts),
     page("/hosts/:host", "host", ClusterAdmin, cluster::host),
     page("/backups", "backups", ClusterAdmin, |request| list("backups", request.get(&endpoints::BACKUPS, &[], &[]))),
     page("/alerts", "alerts", AppAdmin, cluster::alerts),

@@ -157,6 +157,7 @@ impl Dispatcher<'_> {
             let queued = match event {
                 Event::Deployment(event) => intake::deployment(&mut self.records, &guard, event),
                 Event::Build(event) => intake::build(&mut self.records, &guard, event),
+                Event::Update(event) => intake::update(&mut self.records, &guard, event),
             };
             queued.context("queue the alerts of a deployment")?;
             self.events.pop_front();

@@ -85,6 +85,12 @@ pub(crate) fn upgrade(context: &Context, options: &Options) -> Result<()> {
         return Ok(());
     }
     let lock = cluster.lock()?;
+    if !options.force && api::stack_updates::latest(&cluster.store)?.is_some_and(|update| update.ended_ms.is_none()) {
+        let error = refusal("a stack update is running, which may reboot a host");
+        return Err(error
+            .hint("`slipway stack` shows its progress, and `slipway stack update --cancel` ends it")
+            .into());
+    }
     let seen = cluster.observe()?;
     let latest = cluster.latest()?;
     let unfinished = latest.clone().filter(|latest| latest.finished_ms.is_none());

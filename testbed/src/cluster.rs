@@ -31,6 +31,10 @@ pub const HTTPS_PORT: u16 = 443;
 /// See [`HTTP_PORT`].
 pub const SSH_PORT: u16 = 2222;
 
+/// The files in a host's directory with which it asks for a reboot, and starts one. A power cut removes them.
+const REBOOT_REQUIRED: &str = "run/reboot-required";
+const REBOOT_REQUESTED: &str = "run/reboot-requested";
+
 /// Timeout for the killed processes of a host to end.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -256,6 +260,9 @@ impl Cluster {
             .env("HOME", &home)
             .env("SLIPWAY_CONFIG", self.config(&self.path("data")))
             .env("NO_COLOR", "1")
+            // A test host must neither see this machine's need of a reboot, nor reboot it.
+            .env("SLIPWAY_REBOOT_FILE", self.path(REBOOT_REQUIRED))
+            .env("SLIPWAY_REBOOT_COMMAND", format!("touch {}", self.path(REBOOT_REQUESTED).display()))
             // A file of its own: git puts a new one in its place when it writes, and root's would take that of a device.
             .env("GIT_CONFIG_GLOBAL", self.path("home/.gitconfig"))
             .env("GIT_CONFIG_NOSYSTEM", "1")
@@ -445,6 +452,28 @@ impl Cluster {
         if self.path("resolv.conf").exists() {
             self.mount_resolv_conf();
         }
+    }
+
+    /// Have it need a reboot, as after an update of its kernel.
+    ///
+    /// # Panics
+    /// If it is not running.
+    pub fn require_reboot(&self) {
+        std::fs::write(self.path(REBOOT_REQUIRED), "").unwrap();
+    }
+
+    /// Shut it down as systemd would, if its daemon has asked for a reboot. Returns whether it has; [`Cluster::boot`] must follow.
+    ///
+    /// # Panics
+    /// If it does not stop.
+    pub fn shut_down_if_requested(&mut self) -> bool {
+        if !self.path(REBOOT_REQUESTED).exists() {
+            return false;
+        }
+        let _ = self.slipway(&["host", "stop", "--drain"]).ok();
+        self.disk.iter().for_each(Device::sync);
+        self.power_cut(AfterCut::NothingButDisk);
+        true
     }
 
     /// Give the host an `/etc/resolv.conf` of its own.

@@ -32,6 +32,7 @@ pub mod images;
 pub mod leftovers;
 pub mod load;
 pub mod minio;
+pub mod mirror;
 pub mod model;
 pub mod net;
 pub mod persistent;

@@ -59,7 +59,12 @@ pub trait Server {
     fn sh(&self, script: &str) -> Output;
 
     /// Run `systemctl reboot` and wait until the machine takes commands again.
-    fn reboot(&mut self);
+    fn reboot(&mut self) {
+        self.reboot_by("systemctl reboot");
+    }
+
+    /// The same for a script that leads to a reboot.
+    fn reboot_by(&mut self, script: &str);
 
     /// Reset the machine without warning and wait until it takes commands again.
     fn reset(&mut self);

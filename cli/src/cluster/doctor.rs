@@ -31,6 +31,9 @@ struct Report {
     skipped: Vec<String>,
     /// The cost to each app of losing its worst host.
     host_loss: Vec<types::host_loss::AppLoss>,
+    /// Whether the cluster is known to have no window for updates.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    lacks_update_window: bool,
 }
 
 impl Report {
@@ -59,6 +62,7 @@ pub(crate) fn doctor(context: &Context, args: &Doctor) -> Result<ExitCode> {
     let host_loss = ask_controller(context, &mut seen);
     let report = Report {
         host_loss,
+        lacks_update_window: seen.lacks_update_window,
         findings: findings::judge(&seen),
         fine: findings::fine(&seen),
         skipped: findings::skipped(&seen),
@@ -119,6 +123,9 @@ fn print<'a>(report: &'a Report, wrong: usize, unknown: usize) {
     if report.host_loss.iter().flat_map(|loss| &loss.risks).any(|risk| risk.remedy.is_some()) {
         term::out(&format!("-> {}", protect::ADVICE));
     }
+    if report.lacks_update_window {
+        term::out("-> `slipway stack set window=weekly` installs security updates and reboots hosts every week");
+    }
     term::note(&match wrong {
         0 if unknown > 0 => "it is unknown whether anything is wrong: not every check has a result".to_owned(),
         0 => "nothing is wrong".to_owned(),
@@ -140,6 +147,8 @@ fn ask_controller(context: &Context, seen: &mut Seen) -> Vec<types::host_loss::A
         seen.trusted_headers =
             if proxies.settings.trusted_proxies.is_empty() { None } else { Some(proxies.settings.trusted_headers) };
     }
+    let updates = known(seen, "the window for updates", controller.call(&endpoints::STACK_SETTINGS, &[], &()));
+    seen.lacks_update_window = updates.is_some_and(|settings| settings.window.is_empty());
     let report = known(seen, "failover", controller.call(&endpoints::HOST_LOSS, &[], &())).unwrap_or_default();
     seen.loss_warnings = report.warnings;
     report.apps

@@ -1,5 +1,8 @@
 //! `stack`: updates the base layers of apps, and rebases slugs onto them.
 
+mod report;
+mod update_all;
+
 use anyhow::{Context as _, Result};
 use api::controller::{self as endpoints, NewArtifact};
 use api::host::{StackLayer, StackProgress};
@@ -7,7 +10,7 @@ use clap::{Args, Subcommand};
 use os::clock::WallTime;
 use rpc::Client;
 use types::app::{App, Artifact, ArtifactKind};
-use types::stack::{Distribution, LayerName, META_LAYERS};
+use types::stack::{Distribution, LayerName, META_LAYERS, META_REBASED_FROM, META_REBASES};
 use types::{ApiError, Digest, Fault};
 
 use crate::apps::export::QUIET_MAX;
@@ -24,11 +27,19 @@ pub(crate) struct Stack {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Rebuild the stack layers from current packages; later builds use them
+    /// Rebuild the stack layers from current packages; with --all, also update every app, database and host
     Update {
         /// Also rebase all apps
-        #[arg(long)]
+        #[arg(long, conflicts_with_all = ["all", "cancel"])]
         rebase: bool,
+        #[command(flatten)]
+        all: update_all::Options,
+    },
+    /// Set the weekly window in which the cluster updates itself
+    Set {
+        /// window="Sun 03:00 ZONE"|weekly|off; downtime=allow|refuse, for anything with a single copy; check=6h|off, for the mirrors
+        #[arg(required = true, value_name = "NAME=VALUE")]
+        settings: Vec<String>,
     },
     /// Deploy the app's current slug on the latest layers; `slipway rollback` undoes it
     Rebase {
@@ -41,20 +52,27 @@ enum Verb {
 pub(crate) fn stack(context: &Context, args: &Stack) -> Result<()> {
     let controller = context.controller()?.timeout(Some(QUIET_MAX));
     let mut stack = controller.call_query(&endpoints::STACK, &[], &[("layers", "1")], &())?;
-    match args.verb {
-        None => {}
+    let mut updates = None;
+    match &args.verb {
+        None => updates = report::read(&controller)?,
+        Some(Verb::Set { settings }) => return report::set(context, &controller, settings),
+        Some(Verb::Update { all, .. }) if all.is_chosen() => return update_all::run(context, &controller, all),
         Some(Verb::Rebase { all: false }) => return rebase(context, &controller, &context.app(&controller)?),
         Some(Verb::Rebase { all: true }) => return rebase_all(context, &controller),
-        Some(Verb::Update { rebase }) => {
+        Some(Verb::Update { rebase, .. }) => {
             stack = update(&controller, stack)?;
-            if rebase {
+            if *rebase {
                 return rebase_all(context, &controller);
             }
             term::note("apps stay on their layers until they are pushed; to move them now: slipway stack rebase --all");
         }
     }
     if context.format == Format::Json {
-        return term::json(&stack);
+        let mut shown = serde_json::to_value(&stack)?;
+        if let Some(updates) = &updates {
+            shown["updates"] = serde_json::to_value(updates)?;
+        }
+        return term::json(&shown);
     }
     let when = Some(stack.generation)
         .filter(|millis| *millis > 0)
@@ -64,6 +82,7 @@ pub(crate) fn stack(context: &Context, args: &Stack) -> Result<()> {
         let names = Vec::from_iter(layers.iter().map(ToString::to_string));
         term::out(&format!("Layers   {} ({distribution})", names.join(" ")));
     }
+    updates.iter().for_each(report::print);
     Ok(())
 }
 
@@ -150,12 +169,17 @@ fn rebase(context: &Context, controller: &Client, app: &App) -> Result<()> {
         return Ok(());
     }
     term::step(&format!("Rebasing {}", app.name));
-    let Artifact { id, kind, size, meta, .. } = old;
+    let build = old.build_id().to_owned();
+    let Artifact { id, kind, size, mut meta, .. } = old;
+    meta.insert(META_REBASED_FROM.to_owned(), build);
     let new = NewArtifact { id: os::entropy::uuid(), kind, layers, size, meta, image: None, app: app.id.to_string() };
     let new = controller.call(&endpoints::ARTIFACT_CREATE, &[], &new)?.id;
     release::change(context, controller, app, &DeployOptions::default(), "rebase on the latest stack", |release| {
         // A concurrent push is not overwritten.
-        release.artifacts.iter_mut().filter(|one| *one == id.as_str()).for_each(|one| *one = new.to_string());
+        if let Some(slug) = release.artifacts.iter_mut().find(|one| *one == id.as_str()) {
+            *slug = new.to_string();
+            release.meta.extend(release.expects.clone().map(|current| (META_REBASES.to_owned(), current)));
+        }
         Ok(())
     })
 }

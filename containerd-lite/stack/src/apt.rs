@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use host_api::stamp::Stamp;
 use host_types::stack::Distribution;
+use nix::fcntl::Flock;
 use os::file::Durability;
 
 use super::error::{StackError, at, kept};
@@ -20,6 +21,9 @@ const LISTS_AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// Debian's archive keys, beside the apt that is used. The sources of a Debian host name their own.
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
+
+/// The address, the suite and the `Origin` field of a list of packages.
+type Origin = (String, String, String);
 
 /// A release of a distribution.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,10 +91,7 @@ impl<'a> Apt<'a> {
 
     /// Bring the lists up to date, unless they are recent and of the same sources and generation.
     pub(super) fn refresh(&self, tools: &Tools, steps: &mut Steps<'_>) -> Result<(), StackError> {
-        for dir in ["lists/partial", "archives/partial"].map(|name| self.dir.join(name)) {
-            os::file::make_dir(&dir, 0o755).map_err(|error| kept(error, &dir))?;
-        }
-        let _held = lock(&self.dir.join("lists.lock"))?;
+        let _held = self.lock_lists()?;
         let own = self.sources()?;
         let purpose = super::make::short_hash(&format!("{} {own:?}", self.options.generation));
         let stamp = self.dir.join("refreshed");
@@ -106,23 +107,32 @@ impl<'a> Apt<'a> {
         // A source that is not the distribution's own may be broken, so only the lists that have arrived count.
         let updated = steps.execute(self.apt_get(tools).arg("update"), "fetching the lists of packages");
         let origins = self.origins(tools)?;
-        let origin = |source: &sources::Source| {
-            let is_same = |uri: &str| uri.trim_end_matches('/') == source.uri.trim_end_matches('/');
-            origins.iter().find(|(uri, suite, _)| *suite == source.suite && is_same(uri)).map(|(_, _, origin)| origin)
-        };
         if !origins.iter().any(|(_, suite, _)| *suite == self.system.codename) {
             updated?;
             return Err(StackError::Mirror { codename: self.system.codename.clone(), log: steps.log.clone() });
         }
-        let is_official =
-            |source: &&sources::Source| origin(source).is_some_and(|name| name.eq_ignore_ascii_case(&self.system.id));
-        let official: Vec<_> = own.iter().filter(is_official).cloned().collect();
-        // A mirror may have put its own name there; then all that look right are taken.
-        if official.iter().any(|source| source.suite == self.system.codename) {
-            self.write_sources(&official)?;
-        }
+        self.write_sources(&self.official(own, &origins))?;
         let text = format!("{purpose} {}", os::clock::wall().unix_millis());
         os::file::replace(&stamp, text.as_bytes(), 0o644, Durability::Atomic).map_err(|error| kept(error, &stamp))
+    }
+
+    /// Create the directories of the lists, and wait until nobody else changes them.
+    pub(super) fn lock_lists(&self) -> Result<Flock<fs::File>, StackError> {
+        for dir in ["lists/partial", "archives/partial"].map(|name| self.dir.join(name)) {
+            os::file::make_dir(&dir, 0o755).map_err(|error| kept(error, &dir))?;
+        }
+        lock(&self.dir.join("lists.lock"))
+    }
+
+    /// The sources whose lists have the distribution's own origin. If a mirror has put its name there, all are taken.
+    pub(super) fn official(&self, own: Vec<sources::Source>, origins: &[Origin]) -> Vec<sources::Source> {
+        let is_official = |source: &&sources::Source| {
+            let is_same = |uri: &str| uri.trim_end_matches('/') == source.uri.trim_end_matches('/');
+            let origin = origins.iter().find(|(uri, suite, _)| *suite == source.suite && is_same(uri));
+            origin.is_some_and(|(_, _, name)| name.eq_ignore_ascii_case(&self.system.id))
+        };
+        let official: Vec<_> = own.iter().filter(is_official).cloned().collect();
+        if official.iter().any(|source| source.suite == self.system.codename) { official } else { own }
     }
 
     /// The operator's mirror, else those of a Debian host, else Debian's own.
@@ -188,7 +198,7 @@ impl<'a> Apt<'a> {
         Ok(own)
     }
 
-    fn write_sources(&self, own: &[sources::Source]) -> Result<(), StackError> {
+    pub(super) fn write_sources(&self, own: &[sources::Source]) -> Result<(), StackError> {
         let mut text = String::new();
         for (i, source) in own.iter().enumerate() {
             let path = self.dir.join(format!("key-{i}.asc"));
@@ -203,7 +213,7 @@ impl<'a> Apt<'a> {
     }
 
     /// How the host fetches: proxies, time limits, certificates, passwords. Not its hooks.
-    fn write_settings(&self) -> Result<(), StackError> {
+    pub(super) fn write_settings(&self) -> Result<(), StackError> {
         let mut text = String::new();
         for line in host_settings().lines() {
             let name = line.split(' ').next().unwrap_or_default();
@@ -227,8 +237,12 @@ impl<'a> Apt<'a> {
 
     /// apt on the shared lists alone.
     fn apt_get(&self, tools: &Tools) -> Command {
+        self.with_options(tools.command(self.options, "apt-get"))
+    }
+
+    /// Complete the command line of one of apt's programs.
+    pub(super) fn with_options(&self, mut command: Command) -> Command {
         let apt = self.dir.display();
-        let mut command = tools.command(self.options, "apt-get");
         command.env("APT_CONFIG", self.dir.join("acquire.conf")).env("LC_ALL", "C.UTF-8");
         for option in [
             "Dir::Etc::Parts=/dev/null".to_owned(),
@@ -249,8 +263,8 @@ impl<'a> Apt<'a> {
         command
     }
 
-    /// Address, suite and origin of every list that has been fetched.
-    fn origins(&self, tools: &Tools) -> Result<Vec<(String, String, String)>, StackError> {
+    /// The origin of every list that has been fetched.
+    pub(super) fn origins(&self, tools: &Tools) -> Result<Vec<Origin>, StackError> {
         let mut command = self.apt_get(tools);
         command.args(["indextargets", "--format", "$(REPO_URI)|$(RELEASE)|$(ORIGIN)", "Created-By: Packages"]);
         let output = command.output().map_err(at("run", Path::new("apt-get")))?;

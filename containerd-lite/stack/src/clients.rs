@@ -57,8 +57,9 @@ const PASSED: [&str; 27] = [
     "gonoproxy",
 ];
 
-/// Variables of the operator's environment that only the making of layers reads.
-const STACK_SETTINGS: [&str; 3] = ["DEBIAN_MIRROR", "DEBIAN_SECURITY_MIRROR", "CONDA_MIRROR"];
+/// Variables of the operator's environment that only the daemon reads, to build and update the stack.
+const STACK_SETTINGS: [&str; 5] =
+    ["DEBIAN_MIRROR", "DEBIAN_SECURITY_MIRROR", "CONDA_MIRROR", "SLIPWAY_REBOOT_FILE", "SLIPWAY_REBOOT_COMMAND"];
 
 /// Whether a variable of the operator's environment configures package sources, so that the daemon needs it.
 #[must_use]

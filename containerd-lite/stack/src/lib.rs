@@ -9,7 +9,7 @@
 //!
 //! Those two programs are the host's, or else come from a layer that `bootstrap` unpacks without them ([`tools`]).
 //!
-//! Entry points: [`ensure`], [`all`], [`clients`] (the host's package settings that builds receive). Requires root and
+//! Entry points: [`ensure`], [`all`], [`updates`], [`clients`] (the host's package settings that builds receive). Requires root and
 //! [`tools::HOST_PROGRAMS`]. Tested by `buildpack-runner/tests/it/stack.rs` and unit tests.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -36,6 +36,7 @@ pub mod sources;
 mod step;
 pub mod tools;
 pub mod tree;
+pub mod updates;
 
 #[cfg(test)]
 mod tests;
@@ -130,11 +131,11 @@ pub fn all(options: &StackOptions) -> Vec<StackLayer> {
 /// Retention of an app's package layer after its last build, if no release uses it.
 pub const UNUSED_PACKAGES_AGE_MAX: Duration = Duration::from_secs(6 * 3600);
 
-/// Remove the layers of earlier generations, and idle layers of apps' packages, except those that are `used`.
+/// Remove the layers of earlier generations and of an `abandoned` one, and idle layers of apps' packages, except those that are `used`.
 ///
 /// # Errors
 /// When one cannot be removed.
-pub fn prune(options: &StackOptions, used: &[Digest]) -> Result<(), StackError> {
+pub fn prune(options: &StackOptions, abandoned: Option<u64>, used: &[Digest]) -> Result<(), StackError> {
     let is_idle = |layer: &StackLayer| {
         let touched = layer
             .dir
@@ -144,7 +145,9 @@ pub fn prune(options: &StackOptions, used: &[Digest]) -> Result<(), StackError> 
         matches!(layer.name, Layer::Packages(_)) && age.is_some_and(|age| age > UNUSED_PACKAGES_AGE_MAX)
     };
     let is_old = |layer: &StackLayer| {
-        (layer.manifest.generation < options.generation || is_idle(layer)) && !used.contains(&layer.digest)
+        let generation = layer.manifest.generation;
+        (generation < options.generation || Some(generation) == abandoned || is_idle(layer))
+            && !used.contains(&layer.digest)
     };
     let trash = options.dir.join("work-pruned");
     std::fs::create_dir_all(&trash).map_err(error::at("make", &trash))?;

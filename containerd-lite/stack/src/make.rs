@@ -174,6 +174,30 @@ fn one(
     Ok(made)
 }
 
+/// The packages that a layer from conda-forge would get now. Its own installer chooses them, and `resolve.py` keeps that from
+/// installing any.
+pub(super) fn resolve(options: &StackOptions, layer: &Layer) -> Result<Vec<Package>, StackError> {
+    let progress = &mut |_: &str| ();
+    let below = chain(options, Some(LayerName::Installer), progress)?;
+    let tools = Tools::choose(options, progress)?;
+    let (system, label) = (&System::of(options)?, layer.label());
+    let locks = options.dir.join("locks");
+    os::file::make_dir(&locks, 0o755).map_err(|error| kept(error, &locks))?;
+    let _held = lock(&locks.join(&label))?;
+    lock(&locks.join("downloads")).and_then(|_held| super::downloads::discard_stale(&options.dir))?;
+    let maker = Maker::new(options, system, layer)?;
+    maker.write("files/installer.py", scripts(layer)[1].1)?;
+    maker.write("files/runtimes.py", CONDA.1)?;
+    maker.write("conda.py", include_str!("resolve.py"))?;
+    let log = options.dir.join("log").join(format!("check-{label}.log"));
+    File::create(&log).map_err(at("create", &log))?;
+    let list = maker.work.join("packages");
+    let ran = maker.run(&tools, &below, &mut Steps { label, log, progress });
+    let packages = ran.and_then(|()| fs::read_to_string(&list).map_err(at("read", &list)));
+    let _ = fs::remove_dir_all(&maker.work);
+    Ok(manifest::added(&packages?, &[]))
+}
+
 /// Layers of the host's distribution stay in use whichever scripts made them: slugs and datastores run on them.
 fn of_earlier_recipe(options: &StackOptions, system: &System, layer: &Layer, on: &[StackLayer]) -> Option<StackLayer> {
     if options.distribution != Distribution::Host {

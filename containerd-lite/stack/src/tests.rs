@@ -120,7 +120,7 @@ fn only_idle_layers_of_packages_that_nothing_uses_are_pruned() {
             fs::File::open(folder).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
         }
     }
-    super::prune(&options, &[digest(1).parse().unwrap()]).unwrap();
+    super::prune(&options, None, &[digest(1).parse().unwrap()]).unwrap();
     assert_eq!(
         Vec::from_iter(super::all(&options).iter().map(|layer| layer.name.to_string())),
         ["run:used", "run:recent", "python-3.13"]

@@ -41,6 +41,7 @@ pub mod preview;
 pub mod resource_operation;
 pub mod retention;
 pub mod sleep;
+pub mod stack_update;
 pub mod standby;
 pub mod trash;
 pub mod validate;

@@ -170,7 +170,7 @@ fn nothing_to_do(app: &App, deployment: &Deployment) -> bool {
 }
 
 /// The command that a release is to run before it serves. One that has served before has run it: going back to it must not wait
-/// for a migration of yesterday, or fail with it.
+/// for a migration of yesterday, or fail with it. A rebase has the code and the settings of a release that has.
 fn command(
     controller: &Controller,
     app: &App,
@@ -182,6 +182,13 @@ fn command(
         return Ok(None);
     }
     if release.copy_of.is_some() && release.meta.contains_key(types::compose::META_SERVICE) {
+        return Ok(None);
+    }
+    if release
+        .meta
+        .get(types::stack::META_REBASES)
+        .is_some_and(|id| app.release.as_ref().is_some_and(|own| own.as_str() == id))
+    {
         return Ok(None);
     }
     let brought = |one: &Deployment| one.new_release == release.id && one.took_effect();

@@ -86,6 +86,7 @@ pub(crate) fn object(controller: &Controller, caller: &Caller, object: &BackupOb
         BackupObject::GithubApp(record) => github::restore(controller, caller, record),
         BackupObject::Oidc(record) => oidc::restore(controller, caller, record),
         BackupObject::LogRetention(retention) => log_retention::restore(controller, caller, *retention),
+        BackupObject::StackUpdates(settings) => changes::stack::settings::restore(controller, caller, settings),
         BackupObject::Sink(sink) => target.sink(sink),
         BackupObject::AlertDestination(record) => alerts::restore(controller, caller, record),
         BackupObject::Key(key) => target.key(key),

@@ -1,14 +1,23 @@
-//! Requests to hosts that build or prune the stack's layers.
+//! Builds and prunes the stack's layers, and switches its generation. The submodules serve the update of everything that runs on it.
+
+pub(crate) mod check;
+pub(crate) mod outdated;
+pub(crate) mod readiness;
+pub(crate) mod settings;
+pub(crate) mod update;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::host::{STACK, STACK_PRUNE, StackProgress};
-use api::objects::{ARTIFACTS, STACK_LAYERS};
+use api::controller::Stack;
+use api::host::{STACK, STACK_PRUNE, StackLayer, StackProgress};
+use api::objects::{ARTIFACTS, SETTINGS, STACK_LAYERS, STACK_SETTING, Setting, stack_generation};
 use rpc::CallError;
-use types::stack::{Distribution, Layer};
+use types::app::Artifact;
+use types::stack::{Distribution, Layer, META_LAYERS};
 use types::{ApiError, AppId, Code};
 
+use crate::records::change::{By, Change, json};
 use crate::records::cluster::hosts::hosts;
 use crate::records::state::Controller;
 
@@ -17,17 +26,41 @@ const QUIET_MAX: Duration = Duration::from_secs(300);
 
 /// Have all hosts remove the layers that no artifact has: those of generations before `before`, and those of apps' packages.
 pub(crate) fn prune(controller: &Controller, before: u64) -> Result<(), ApiError> {
+    prune_with(controller, before, &[])
+}
+
+/// The same for the layers of a generation that builds will never use.
+pub(crate) fn abandon(controller: &Controller, generation: u64) -> Result<(), ApiError> {
+    prune_with(controller, 0, &[("abandoned", &generation.to_string())])
+}
+
+fn prune_with(controller: &Controller, before: u64, query: &[(&str, &str)]) -> Result<(), ApiError> {
     let mut used = BTreeSet::new();
     for row in ARTIFACTS.scan(&controller.store) {
         used.extend(row?.value.stack_layers().iter().cloned());
     }
     let used = Vec::from_iter(used);
     for (host, client) in hosts(controller, QUIET_MAX)? {
-        if let Err(error) = client.call(&STACK_PRUNE, &[&before.to_string()], &used) {
+        if let Err(error) = client.call_query(&STACK_PRUNE, &[&before.to_string()], query, &used) {
             log::warn!(host:% = host, error:% = os::text::chain(&error); "unused stack layers not removed");
         }
     }
     Ok(())
+}
+
+/// Switch builds to a later generation.
+pub(crate) fn set_generation(controller: &Controller, by: By<'_>, new: &Stack) -> Result<(), ApiError> {
+    let (before, _) = controller.writer.commit(by, || {
+        let before = stack_generation(&controller.store)?;
+        if new.generation <= before {
+            return Err(ApiError::invalid("generation", &format!("must be later than {before}")));
+        }
+        let setting = Setting { value: new.generation.to_string() };
+        let change = Change::new().with(|txn| SETTINGS.put_in(txn, &[STACK_SETTING], &setting));
+        Ok((change.tell(None, "stack", &setting.value, json(new)), before))
+    })?;
+    // Builds that are under way have the generation before, and no artifact yet.
+    prune(controller, before)
 }
 
 /// A layer to make.
@@ -57,7 +90,9 @@ pub(crate) fn make(
             Ok(lines) => {
                 for line in lines {
                     let line = line?;
-                    if let StackProgress::Ready(layer) = &line {
+                    if let StackProgress::Ready(layer) = &line
+                        && STACK_LAYERS.get(&controller.store, &[layer.digest.as_str()])?.is_none()
+                    {
                         STACK_LAYERS.put(&controller.store, &[layer.digest.as_str()], &(), None)?;
                     }
                     tell(&line)?;
@@ -72,4 +107,23 @@ pub(crate) fn make(
         }
     }
     Err(last)
+}
+
+/// The same without its progress.
+pub(crate) fn made(controller: &Controller, request: &LayerRequest<'_>) -> Result<StackLayer, ApiError> {
+    let mut made = None;
+    make(controller, request, &mut |progress| {
+        if let StackProgress::Ready(layer) = progress {
+            made = Some(layer.clone());
+        }
+        Ok(())
+    })?;
+    let name = &request.layer;
+    made.ok_or_else(|| ApiError::retryable(Code::Unavailable, format!("the stack layer {name} was not built")))
+}
+
+/// The names of an artifact's stack layers, lowest first.
+pub(crate) fn layer_names(artifact: &Artifact) -> Vec<Layer> {
+    let names = artifact.meta.get(META_LAYERS).filter(|_| artifact.image.is_none());
+    names.into_iter().flat_map(|names| names.split(',')).filter_map(Layer::parse).collect()
 }

@@ -124,6 +124,7 @@ fn with_compose(service: Service<Controller>) -> Service<Controller> {
 
 fn with_network(service: Service<Controller>) -> Service<Controller> {
     let service = super::cluster::host_loss::with_endpoints(super::cluster::entry::with_endpoints(service));
+    let service = stack::with_endpoints(service);
     super::cluster::host_timeouts::with_endpoints(formations::schedulers::with_endpoints(service))
         .raw(&endpoints::NETWORK, |c, _, out| etag::respond(out, &network::policy(&c.store)?))
         .on(&endpoints::NETWORK_SET, |c, call, body| network::set_policy(c, call, &body))
@@ -171,9 +172,6 @@ fn with_builds(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::REPOSITORY, |c, call, ()| builds::repository(c, call))
         .on(&endpoints::REPOSITORY_SET, builds::set_repository)
         .on(&endpoints::RECEIVER_START, |c, call, key| builds::receiver_starts(c, call, &key))
-        .on(&endpoints::STACK, |c, call, ()| stack::show(c, call))
-        .on(&endpoints::STACK_SET, stack::set)
-        .lines(&endpoints::STACK_LAYER, |c, call, (), out| stack::layer(c, call, out))
 }
 
 fn with_storage(service: Service<Controller>) -> Service<Controller> {

@@ -9,7 +9,7 @@ use api::cell::{LEADERS, Leader};
 use store_client::{Election, Term};
 
 use super::periodic::{Loop, Loops};
-use super::{blocked, datastores, drains, garbage, logins, migration, previews, resources, standbys, trash};
+use super::{blocked, datastores, drains, garbage, logins, migration, previews, resources, stack, standbys, trash};
 use crate::limits::LEADER_TTL;
 use crate::records::cluster::leader::LEADER;
 use crate::records::state::Controller;
@@ -59,6 +59,7 @@ fn start(controller: &Controller, loops: &Loops, term: &Term) -> std::io::Result
     loops.start(&controller, Loop::Resources, resources::periodic())?;
     loops.start(&controller, Loop::Trash, trash::periodic())?;
     loops.start(&controller, Loop::Slots, datastores::periodic())?;
+    loops.start(&controller, Loop::Stack, stack::periodic())?;
     let others = [
         ("promotions", standbys::promote as fn(&Controller)),
         ("standbys", standbys::tend),

@@ -27,6 +27,8 @@ pub enum Loop {
     Trash,
     /// Reconciles the member slots of datastores.
     Slots,
+    /// Looks for updates, and starts those of a window.
+    Stack,
 }
 
 /// The cause of a pass.

@@ -147,6 +147,27 @@ fn sweep(mut attempt: impl FnMut(Crashes) -> usize) -> usize {
 }
 
 #[test]
+#[ignore = "slow: it restarts the controller at every write of two deployments"]
+fn stack_update_rebases_each_app_once_with_a_crash_at_every_write() {
+    use crate::stack_updates::{base_of, ended, plant_fix, pushed_app};
+    let mut bench = Bench::new();
+    let versions = ["blog", "shop"].map(|app| pushed_app(&bench.world, app).version);
+    plant_fix(&bench.world, "good");
+    let new = types::stack_update::NewStackUpdate { id: os::entropy::uuid(), allows_downtime: false };
+    bench.run(
+        (api::stack_updates::UPDATES.prefix(), Crashes::Everywhere),
+        |client| drop(client.call(&endpoints::STACK_UPDATE_START, &[], &new)),
+        |world| ended(world).is_some(),
+    );
+    let summary = ended(&bench.world).unwrap().summary();
+    assert!(!summary.needs_attention, "{summary:?}");
+    for (app, version) in ["blog", "shop"].into_iter().zip(versions) {
+        assert_eq!(base_of(&bench.world, app), (crate::world::digest('5'), false));
+        assert_eq!(bench.world.client.call(&endpoints::APP_RELEASE, &[app], &()).unwrap().version, version + 1);
+    }
+}
+
+#[test]
 fn resource_is_added_with_a_crash_at_every_write() {
     change_resource(&[(ResourceAction::Add, Some(1))]);
 }

@@ -34,6 +34,9 @@ pub(crate) const SILENT: &str = "silent";
 /// [`SILENT`] as well, it gives no answer.
 pub(crate) const STRAY: &str = "stray";
 
+/// While this file is in the run directory, the layer `a` has a security update. If its text is `broken`, jobs on the new layer crash.
+pub(crate) const FIX: &str = "fix";
+
 /// An address at which nothing listens, for jobs that serve nothing. It is on the loopback interface, since a router may try it.
 pub(crate) const NO_ADDRESS: &str = "127.0.0.1:1";
 
@@ -118,6 +121,17 @@ pub(crate) fn start(run_dir: &Path, store: &StoreClient, shutdown: &Shutdown) ->
         }
         os::clock::pause(std::time::Duration::from_secs(2));
         Ok(vec![types::cell::StrayData { path: "/data/notes.db".to_owned(), is_database: true }])
+    });
+    let fix = run_dir.join(FIX);
+    let service = service.on(&api::host::STACK_CHECK, move |_, _, layers| {
+        let update = serde_json::json!({ "package": "libc6", "installed": "1", "available": "2", "is_security": true });
+        let of = |digest: types::Digest| {
+            let updates = if fix.exists() && digest == crate::world::digest('a') { vec![&update] } else { Vec::new() };
+            serde_json::from_value(
+                serde_json::json!({ "digest": digest, "name": "run", "generation": 0, "updates": updates }),
+            )
+        };
+        Ok(layers.into_iter().map(|digest| of(digest).unwrap()).collect())
     });
     let here = run_dir.to_path_buf();
     let service = service.on(&api::barrier::APPLY, move |_, _, revision| {
@@ -238,6 +252,10 @@ fn pretend(run_dir: &Path, store: &StoreClient, shutdown: &Shutdown) {
         for mut claim in claims {
             claim.spec.env = crate::keyring::environment(run_dir, &claim.spec);
             let job = claim.job.to_string();
+            let is_broken = || std::fs::read(run_dir.join(FIX)).is_ok_and(|text| text == b"broken");
+            if claim.spec.layers.contains(&crate::world::digest('5')) && is_broken() {
+                claim.spec.env.insert("BEHAVE".to_owned(), "crash".to_owned());
+            }
             let lingers = claim.spec.env.get("BEHAVE").is_some_and(|behave| behave == "linger");
             if crate::host_serving::serves(&claim) {
                 servers.apply(claim);

@@ -33,6 +33,9 @@ fn jobs(store: &StoreClient) -> Result<Vec<HostJob>, ApiError> {
 fn status(host: &Host) -> HostStatus {
     HostStatus {
         standbys: Vec::new(),
+        boot: String::new(),
+        reboot: None,
+        old_binary_apps: Vec::new(),
         host: host.clone(),
         status: "healthy".into(),
         warnings: Vec::new(),

@@ -63,6 +63,7 @@ mod secrets;
 mod sessions;
 mod settings;
 mod sleeps;
+mod stack_updates;
 mod system;
 mod trash;
 mod users;

@@ -1,9 +1,10 @@
-//! The actions on hosts, backups and alerts.
+//! The actions on hosts, updates, backups and alerts.
 
 use api::alerts::{AlertSettings, NewAlertDestination};
 use api::controller::{self as endpoints, BackupWork, NewBackupOperation};
 use api::keyring::Confidential;
 use serde_json::json;
+use types::stack_update::{NewStackUpdate, UpdateSettingsChange};
 use types::{ApiError, Code};
 
 use crate::core::form::Form;
@@ -27,6 +28,31 @@ pub(super) fn drain(request: &Request<'_>, form: &Form, progress: &mut Progress<
 pub(super) fn undrain(request: &Request<'_>) -> Result<Outcome, ApiError> {
     let summary = request.api.call(&endpoints::HOST_UNDRAIN, &[request.param(0)], &())?;
     Ok(Outcome::Done(format!("{} takes jobs again", summary.host.id)))
+}
+
+pub(super) fn start_update(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    let new = NewStackUpdate { id: os::entropy::uuid(), allows_downtime: false };
+    request.api.call(&endpoints::STACK_UPDATE_START, &[], &new)?;
+    Ok(Outcome::Done("Started the update".to_owned()))
+}
+
+pub(super) fn cancel_update(request: &Request<'_>) -> Result<Outcome, ApiError> {
+    request.api.call(&endpoints::STACK_UPDATE_CANCEL, &[], &())?;
+    Ok(Outcome::Done("The update begins no more steps".to_owned()))
+}
+
+pub(super) fn set_window(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiError> {
+    let change = UpdateSettingsChange {
+        window: Some(form.text("window").to_owned()),
+        allows_downtime: Some(form.text("downtime") == "on"),
+        check_s: None,
+    };
+    let window = request.api.call(&endpoints::STACK_SETTINGS_SET, &[], &change)?.window;
+    Ok(Outcome::Done(if window.is_empty() {
+        "No update starts by itself".to_owned()
+    } else {
+        format!("The window is {window}")
+    }))
 }
 
 pub(super) fn start_backup(request: &Request<'_>) -> Result<Outcome, ApiError> {

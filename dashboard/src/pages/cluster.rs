@@ -4,11 +4,43 @@ use api::controller as endpoints;
 use serde_json::{Value, json};
 use types::ApiError;
 use types::reservation::{APP_PREFIX, RESERVED_FOR};
+use types::stack_update::{StackUpdate, UpdateReport, UpdateStep};
 
 use super::app::{graphs, history_query, items, job_rows};
 use crate::core::github;
 use crate::limits::PAGE_ROWS;
 use crate::request::Request;
+
+pub(super) fn hosts(request: &Request<'_>) -> Result<Value, ApiError> {
+    let updates = request.reused("updates", || Ok(updates(&request.api.call(&endpoints::STACK_UPDATES, &[], &())?)));
+    Ok(json!({ "hosts": request.get(&endpoints::HOSTS, &[], &[])?, "updates": updates }))
+}
+
+/// The report of what is out of date, with its parts in words.
+fn updates(report: &UpdateReport) -> Value {
+    let step = |step: &UpdateStep| json!({ "title": step.title(), "reason": step.reason, "state": step.state.word(), "detail": step.detail, "interrupts": step.interrupts });
+    let running = report.latest.as_ref().filter(|update| update.ended_ms.is_none());
+    let layers = report.check.layers.iter().filter(|layer| layer.packages > 0);
+    let layers =
+        layers.map(|layer| json!({ "text": layer.describe(), "is_security": layer.found.has_security_update() }));
+    let code = report.code.iter().map(|age| {
+        json!({ "app": age.app_name, "languages": age.describe_languages(), "image": age.image, "stored_ms": age.stored_ms })
+    });
+    json!({
+        "settings": report.settings,
+        "next_window_ms": report.next_window_ms,
+        "checked_ms": report.check.checked_ms,
+        "unknown": report.check.unknown,
+        "layers": Vec::from_iter(layers),
+        "code": Vec::from_iter(code),
+        "notes": report.notes,
+        "is_running": running.is_some(),
+        "waiting": running.and_then(|update| update.waiting.as_ref()),
+        "steps": Vec::from_iter(running.map_or(&report.plan, |update| &update.steps).iter().map(step)),
+        "last": report.latest.as_ref().filter(|_| running.is_none()).map(StackUpdate::summary),
+        "last_ms": report.latest.as_ref().and_then(|update| update.ended_ms),
+    })
+}
 
 pub(super) fn host(request: &Request<'_>) -> Result<Value, ApiError> {
     let name = request.param(0);

@@ -13,6 +13,7 @@ mod standbys;
 mod tasks;
 pub mod tracker;
 mod traffic;
+mod updates;
 
 use api::health::EVALUATION_AGE_MS_MAX;
 use stdx::IntoTree as _;
@@ -37,6 +38,7 @@ pub fn check(seen: &Observation) -> Report {
     tasks::check(seen, &mut report);
     certificates::check(seen, &mut report);
     deliveries::check(seen, &mut report);
+    updates::check(seen, &mut report);
     for unread in &seen.unread {
         unread.checks.iter().for_each(|check| report.skip(*check));
     }

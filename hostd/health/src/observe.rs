@@ -11,6 +11,7 @@ use api::cell::{LEADERS, ONEOFFS};
 use api::discovery::OBSERVERS;
 use api::objects::{ACTIVE_DEPLOYMENTS, LOOP_FAILURES, RESOURCES, SINK_STATES, SINKS};
 use api::overview::{ANSWER_MAX, ClusterStatus, Part, ask_all};
+use api::stack_updates;
 use rpc::{CallError, Client};
 use stdx::IntoTree as _;
 use store_client::{StoreClient, StoreError};
@@ -22,7 +23,7 @@ use types::{AppId, Fault, HostId, JobId};
 
 pub use self::tables::Tables;
 use crate::core::observation::{
-    AppState, Domain, FailingDelivery, Objects, Observation, Process, ScheduledTask, Traffic, Unread,
+    AppState, Domain, FailingDelivery, Objects, Observation, Process, ScheduledTask, Traffic, Unread, Updates,
 };
 
 /// The checks that need the apps, with their formations and routes.
@@ -40,6 +41,7 @@ const OF_APPS: &[&str] = &[
     "certificate/",
     "router/",
     "scheduler",
+    "updates/",
 ];
 
 /// The parts of an observation that could not be decoded. Any other error would repeat with each read, and ends the observation.
@@ -112,10 +114,14 @@ fn objects(
     let observers = gaps.allow(&["router/"], OBSERVERS.list(store, &[]))?.0;
     let routers =
         Vec::from_iter(observers.iter().filter_map(|row| Some((JobId::parse(&row.id).ok()?.host()?, row.value))));
+    let updates = gaps.allow(&["updates/"], updates(store))?;
+    let mut apps = gaps.allow(OF_APPS, apps(store, tables, &formations, &routes, &deploying))?;
+    note_outdated_layers(&mut apps, &formations, &updates);
     Ok(Objects {
         read_ms,
         present,
-        apps: gaps.allow(OF_APPS, apps(store, tables, &formations, &routes, &deploying))?,
+        apps,
+        updates,
         controller_error: controller.call(&api::controller::PING, &[], &()).err().map(|error| error.to_string()),
         loop_failures: gaps.allow(&["loop/"], LOOP_FAILURES.select(store, |row| Some((row.id, row.value))))?,
         // A daemon of an earlier version does not let the controller read these rows.
@@ -143,6 +149,30 @@ fn objects(
     })
 }
 
+fn updates(store: &StoreClient) -> Result<Updates, StoreError> {
+    Ok(Updates {
+        generation: api::objects::stack_generation(store)?,
+        settings: stack_updates::settings(store)?,
+        check: stack_updates::check(store)?,
+        old_code: stack_updates::OLD_CODE.get(store, &[api::objects::LATEST])?.map(|row| row.value).unwrap_or_default(),
+        latest: stack_updates::latest(store)?,
+    })
+}
+
+fn note_outdated_layers(apps: &mut BTreeMap<AppId, AppState>, formations: &[FormationSpec], updates: &Updates) {
+    for formation in formations {
+        let Some(app) = apps.get_mut(&formation.app).filter(|app| app.release.as_ref() == Some(&formation.release))
+        else {
+            continue;
+        };
+        let specs = formation.processes.values().map(|process| &process.template.spec);
+        let is_used = |digest: &&types::Digest| specs.clone().any(|spec| spec.layers.contains(digest));
+        let outdated = updates.check.layers.iter().map(|layer| &layer.found.digest);
+        app.outdated_layers = outdated.filter(is_used).cloned().collect();
+        app.is_system = specs.clone().any(|spec| spec.isolation != types::job::Isolation::Tenant);
+    }
+}
+
 fn adding(store: &StoreClient) -> Result<Vec<ResourceOperation>, StoreError> {
     let is_adding = |one: &ResourceOperation| one.action == ResourceAction::Add && !one.phase.is_final();
     api::objects::RESOURCE_OPERATIONS.select(store, |row| Some(row.value.operation).filter(is_adding))
@@ -164,6 +194,8 @@ fn apps(
             preview: app.preview.clone(),
             running: BTreeMap::new(),
             is_deploying: deploying.contains(app.id.as_str()),
+            outdated_layers: Vec::new(),
+            is_system: false,
             users: resource.map(|resource| resource.value.apps).unwrap_or_default(),
         };
         apps.insert(app.id.clone(), state);

@@ -7,8 +7,8 @@ use api::objects::{APPS, LATEST, RELEASES, TRASH};
 use store_client::{Record, Txn};
 
 use super::records::{Entry, Records};
-use crate::core::alerts::message::{self, DeploymentEvent, DeploymentNames, FailedBuild};
-use crate::core::alerts::outbox::{Coverage, wants_deployment};
+use crate::core::alerts::message::{self, DeploymentEvent, DeploymentNames, EndedUpdate, FailedBuild};
+use crate::core::alerts::outbox::{Coverage, wants_deployment, wants_update};
 
 /// Makes a transaction depend on this host's leadership.
 pub(super) type Guard<'a> = &'a dyn Fn(Txn) -> Txn;
@@ -84,6 +84,28 @@ pub(super) fn build(records: &mut Records, guard: Guard<'_>, event: &FailedBuild
         if !changed.is_empty() {
             records.commit(CURSOR.put_in(guard(Txn::new()), &[LATEST], &cursor), changed)?;
         }
+    }
+    records.cursor = cursor;
+    Ok(())
+}
+
+/// Processes the end of a stack update in the same way.
+pub(super) fn update(records: &mut Records, guard: Guard<'_>, event: &EndedUpdate) -> Result<()> {
+    if event.number <= records.cursor.event {
+        return Ok(());
+    }
+    let cursor = EventCursor { event: event.number, ..records.cursor.clone() };
+    let now_ms = os::clock::wall().unix_millis();
+    let mut changed = Vec::new();
+    for (key, entry) in &records.entries {
+        if entry.created < event.revision && wants_update(&entry.record) {
+            let mut outbox = entry.outbox.clone();
+            outbox.offer(&entry.record, message::ended_update(&entry.record.id, event), now_ms);
+            changed.push((key.clone(), outbox));
+        }
+    }
+    if !changed.is_empty() {
+        records.commit(CURSOR.put_in(guard(Txn::new()), &[LATEST], &cursor), changed)?;
     }
     records.cursor = cursor;
     Ok(())

@@ -11,9 +11,10 @@ use os::clock::WallTime;
 use os::signal::Shutdown;
 use store_client::{Change, Record, StoreClient, WatchEvent};
 use types::app::Deployment;
+use types::stack_update::StackUpdate;
 
 use super::send::Attempt;
-use crate::core::alerts::message::{DeploymentEvent, FailedBuild, is_failed_build};
+use crate::core::alerts::message::{DeploymentEvent, EndedUpdate, FailedBuild, is_failed_build};
 use crate::core::alerts::outbox::Outcome;
 
 /// A reason for the dispatcher to take a step.
@@ -36,6 +37,7 @@ pub(super) enum Wake {
 pub(super) enum Event {
     Deployment(Box<DeploymentEvent>),
     Build(Box<FailedBuild>),
+    Update(Box<EndedUpdate>),
 }
 
 /// Starts the threads. They end with the term or with the receiver.
@@ -107,6 +109,10 @@ fn decode(record: &Record) -> anyhow::Result<Option<Event>> {
         ("build", Some(app)) => {
             let build: Build = serde_json::from_slice(event.data.as_bytes())?;
             is_failed_build(&build).then(|| Event::Build(Box::new(FailedBuild { number, revision, at_ms, app, build })))
+        }
+        (StackUpdate::EVENT, None) => {
+            let summary = serde_json::from_slice(event.data.as_bytes())?;
+            Some(Event::Update(Box::new(EndedUpdate { number, revision, at_ms, summary })))
         }
         _ => None,
     })

@@ -645,6 +645,24 @@ endpoints! {
     STACK: get "/stack" ["layers"], Needs::Some(Role::AppRead), () => Stack, READS;
     /// Switch builds to a later stack generation. Unused layers of generations before the last one are deleted.
     STACK_SET: put "/stack", Needs::Cluster, Stack => Stack, changes("updated the stack");
+    /// Get all that is out of date, by the latest check of the mirrors, with the plan of an update. With the query `downtime`, that
+    /// plan may interrupt single copies.
+    STACK_UPDATES: get "/stack-updates" ["downtime"], Needs::Cluster, () => types::stack_update::UpdateReport, READS;
+    /// Compare the layers with the mirrors now. That can take minutes.
+    STACK_CHECK: post "/stack-updates/check", Needs::Cluster, () => types::stack_update::StackCheck, UNRECORDED;
+    /// Start to update the stack, the apps, the datastores and the hosts. It continues without its client.
+    STACK_UPDATE_START: post "/stack-updates", Needs::Cluster, types::stack_update::NewStackUpdate => types::stack_update::StackUpdate,
+        changes("started a stack update");
+    /// Get the latest stack update.
+    STACK_UPDATE: get "/stack-updates/latest", Needs::Cluster, () => types::stack_update::StackUpdate, READS;
+    /// Cancel the running stack update. A deployment or a reboot that has begun continues.
+    STACK_UPDATE_CANCEL: delete "/stack-updates/latest", Needs::Cluster, () => types::stack_update::StackUpdate,
+        changes("cancelled the stack update");
+    /// Get the settings of stack updates.
+    STACK_SETTINGS: get "/stack-updates/settings", Needs::Cluster, () => types::stack_update::UpdateSettings, READS;
+    /// Change the settings of stack updates.
+    STACK_SETTINGS_SET: post "/stack-updates/settings", Needs::Cluster,
+        types::stack_update::UpdateSettingsChange => types::stack_update::UpdateSettings, changes("changed the settings of stack updates");
 
     /// List an app's recent builds.
     BUILDS: get "/apps/:app/builds", Needs::App(Role::AppRead), () => Vec<Build>, READS;

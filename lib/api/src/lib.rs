@@ -33,6 +33,7 @@ pub mod releases;
 pub mod router;
 pub mod silence;
 pub mod sink_destination;
+pub mod stack_updates;
 pub mod upgrade;
 pub mod users;
 pub mod verdicts;

@@ -63,6 +63,19 @@ pub fn check(schedule: &str) -> Result<(), String> {
     parse(schedule).map(drop).map_err(|error| error.to_string())
 }
 
+/// The schedule of a weekly time such as `Sun 03:00` or `saturday 4:30 Europe/Berlin`. `None` for any other text.
+#[must_use]
+pub fn weekly(text: &str) -> Option<String> {
+    const DAYS: [&str; 7] = ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
+    let mut words = text.split_whitespace();
+    let name = words.next()?.to_ascii_lowercase();
+    let day = DAYS.iter().position(|day| name.len() >= 3 && day.starts_with(&name))?;
+    let (hour, minute) = words.next()?.split_once(':')?;
+    let (hour, minute) = (hour.parse::<u8>().ok()?, minute.parse::<u8>().ok()?);
+    let zone = Vec::from_iter(words).join(" ");
+    Some(format!("{minute} {hour} * * {day} {zone}").trim_end().to_owned())
+}
+
 /// Whether a schedule can be read and names a date that does not exist, such as 30 February.
 #[must_use]
 pub fn is_never_due(schedule: &str) -> bool {
@@ -76,6 +89,15 @@ mod tests {
     fn next_of(schedule: &str, after: &str) -> String {
         let after = os::clock::WallTime::parse(after).unwrap().unix_millis();
         next(schedule, after).map_or("never".into(), |ms| os::clock::WallTime::from_unix_millis(ms).to_string())
+    }
+
+    #[test]
+    fn weekly_time_is_a_schedule_in_its_zone() {
+        let berlin = weekly("saturday 4:30 Europe/Berlin").unwrap();
+        assert_eq!(next_of(&berlin, "2027-01-05T00:00:00Z"), next_of("30 3 9 1 *", "2027-01-05T00:00:00Z"));
+        assert_eq!(weekly("Sun 03:00").as_deref(), Some("0 3 * * 0"));
+        assert!(check(&weekly("Sun 25:00").unwrap()).is_err());
+        assert_eq!(["s 03:00", "Sun", "Sun 3", "0 3 * * 0", ""].map(weekly), [const { None }; 5]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::net::SocketAddrV4;
 use host_types::host::Host;
 use host_types::job::{FileMount, JobSpec, JobStatus, LayerForm};
 use host_types::network::Probe;
-use host_types::stack::Layer;
+use host_types::stack::{Layer, LayerUpdates};
 use host_types::{ApiError, AppId, Digest, HostId, JobId, SnapshotName, VolumeName};
 use rpc::endpoint::{Endpoint, Lines, Raw, Upgrade};
 use schemars::JsonSchema;
@@ -47,7 +47,13 @@ pub const STACK_LAYER: Endpoint<(), StackLayer> = Endpoint::get("/host/stack/:la
 /// Download a stack layer as a tar, by its digest or directory name. Hosts copy layers from one another this way.
 pub const STACK_FILES: Endpoint<(), Raw> = Endpoint::get("/host/stack/:layer/files");
 /// Remove the stack layers of generations before this one, and idle layers of apps' packages, except those of the body.
+/// Query: `abandoned`, a later generation that will never be used, whose layers are removed too.
 pub const STACK_PRUNE: Endpoint<Vec<Digest>, ()> = Endpoint::post("/host/generations/:generation/prune");
+/// Compare those of these stack layers that the host has with its mirrors. Query: `generation`, the current one.
+pub const STACK_CHECK: Endpoint<Vec<Digest>, Vec<LayerUpdates>> = Endpoint::post("/host/stack-check");
+/// Reboot the machine, if it needs that and is still in the [boot](HostStatus::boot) that the path names. A request
+/// with the id of the last one does nothing.
+pub const REBOOT: Endpoint<(), ()> = Endpoint::post("/host/reboot/:boot/:request");
 /// Fetch and unpack a layer of a slug that jobs here will need soon.
 pub const LAYER_FETCH: Endpoint<(), ()> = Endpoint::put("/host/layers/:sha256");
 /// Fetch and unpack all layers of a job that will run here soon.
@@ -157,6 +163,31 @@ pub struct HostStatus {
     /// The standbys of which it has the volumes or the copy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub standbys: Vec<crate::standbys::StandbyReport>,
+    /// Identifies the machine's current boot; empty if not reported.
+    #[serde(default)]
+    pub boot: String,
+    /// Present if the machine needs a reboot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reboot: Option<RebootNeed>,
+    /// The apps and datastores with a job here that was started by a Slipway binary which has been replaced since.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub old_binary_apps: Vec<AppId>,
+}
+
+/// A machine's need of a reboot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RebootNeed {
+    /// The evidence.
+    pub reason: String,
+    /// The time at which it arose, in Unix milliseconds.
+    pub since_ms: u64,
+    /// Whether the daemon has a command that reboots the machine.
+    pub is_possible: bool,
+    /// The id of the last request that has started that command; empty if none has.
+    pub request: String,
+    /// The error of that command, if it has failed.
+    pub error: Option<String>,
 }
 
 /// The memory of a system app's job.

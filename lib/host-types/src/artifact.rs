@@ -86,6 +86,12 @@ impl Artifact {
         self.kind == ArtifactKind::Image && !is_derived
     }
 
+    /// The id of the artifact that its build made. A rebase keeps it.
+    #[must_use]
+    pub fn build_id(&self) -> &str {
+        self.meta.get(crate::stack::META_REBASED_FROM).map_or(self.id.as_str(), String::as_str)
+    }
+
     /// The layers stored in the blob store. Any layers below them are stack layers, which hosts build.
     #[must_use]
     pub fn own_layers(&self) -> &[Digest] {

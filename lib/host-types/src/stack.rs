@@ -19,10 +19,12 @@ mod postgres;
 mod runtime;
 #[cfg(test)]
 mod tests;
+mod updates;
 
 pub use layer::{Distribution, Layer, META_DISTRIBUTION, PACKAGES_MAX, Packages};
 pub use postgres::PostgresServer;
 pub use runtime::{Language, META_RUNTIMES, RUNTIMES_DIR, Runtime, Version};
+pub use updates::{LayerUpdates, PackageUpdate};
 
 /// The user and the group that builds and apps run as, inside their user namespace; `app` in the `run` layer.
 pub const APP_UID: u32 = 1000;
@@ -45,6 +47,13 @@ pub const META_CONTENTS: &str = "slug.contents";
 
 /// The metadata key of a slug whose build read the [`version_settings`].
 pub const META_VERSION_SETTINGS: &str = "stack.version-settings";
+
+/// The metadata key of a rebased slug with the id of the artifact that its build made.
+pub const META_REBASED_FROM: &str = "stack.rebased-from";
+
+/// The metadata key of a release with the id of the release whose code and settings it keeps. While that one is the app's current
+/// release, the release command does not run again.
+pub const META_REBASES: &str = "stack.rebases";
 
 /// The maximum number of a slug's own layers.
 pub const SLUG_LAYERS_MAX: usize = 4;

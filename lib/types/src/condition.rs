@@ -96,7 +96,17 @@ pub struct Condition {
     pub evidence: String,
     /// The next step, with its command in backticks.
     pub next: String,
-    /// The id of the condition that this one follows from, if that is the loss of a host.
+    /// The id of the condition that this one follows from, such as the loss of a host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
+}
+
+impl Condition {
+    /// Whether it keeps an upgrade or a stack update from going on. Problems of users' apps do not: a tenant could block every one.
+    #[must_use]
+    pub fn blocks_upgrades(&self, is_system_app: impl Fn(&AppName) -> bool) -> bool {
+        let subject = &self.subject;
+        self.severity == Severity::Critical
+            && (subject.kind == "datastore" || subject.app_name.as_ref().is_none_or(is_system_app))
+    }
 }

@@ -38,6 +38,7 @@ pub mod retention;
 pub mod rollout;
 pub mod route;
 pub mod sink;
+pub mod stack_update;
 pub mod trash;
 pub mod verdict;
 

@@ -19,7 +19,6 @@ use rpc::{CallError, Client};
 use stdx::IntoTree as _;
 use store_client::{Election, StoreClient, StoreError, Term};
 use types::app::DeploymentStatus;
-use types::condition::{Condition, Severity};
 use types::network::ProbeOutcome;
 use types::{Digest, Fault, HostId};
 
@@ -72,7 +71,8 @@ impl Cluster {
             api::trust::HOSTS.list(&self.store, &[])?.0.into_iter().map(|row| (row.id, row.value.joined_ms)).into_map();
         let mut hosts = status.hosts;
         hosts.sort_by_key(|host| std::cmp::Reverse((joined.get(host.id.as_str()).copied(), host.id.clone())));
-        let problems = status.conditions.into_iter().flatten().filter(blocks_upgrades);
+        let conditions = status.conditions.into_iter().flatten();
+        let problems = conditions.filter(|one| one.blocks_upgrades(|app| SYSTEM_APPS.contains(&app.as_str())));
         let mut seen = Seen {
             problems: problems.map(|condition| (condition.id, condition.evidence)).into_map(),
             apps: self.system_apps().unwrap_or_default(),
@@ -204,13 +204,6 @@ impl Cluster {
         };
         Ok(Lock { election, term: RefCell::new(term) })
     }
-}
-
-/// Problems of users' apps do not count: a tenant could block every upgrade.
-fn blocks_upgrades(condition: &Condition) -> bool {
-    let subject = &condition.subject;
-    let is_system = subject.app_name.as_ref().is_none_or(|app| SYSTEM_APPS.contains(&app.as_str()));
-    condition.severity == Severity::Critical && (is_system || subject.kind == "datastore")
 }
 
 /// The right to change the cluster's builds, until it is dropped.

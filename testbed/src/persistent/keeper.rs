@@ -86,8 +86,20 @@ pub(super) fn run(bed: &Bed, plan: &Plan) -> Result<()> {
     let listener = UnixListener::from(std::io::stdin().as_fd().try_clone_to_owned()?);
     listener.local_addr().context("only `up` runs `keep`")?;
     let mut keeper = Keeper::start(bed, plan)?;
+    // The timeout of `accept`, between which the machines that ask for it are rebooted.
+    let second = nix::sys::time::TimeVal::new(1, 0);
+    nix::sys::socket::setsockopt(&listener, nix::sys::socket::sockopt::ReceiveTimeout, &second)?;
     loop {
-        let (stream, _) = listener.accept()?;
+        let stream = match listener.accept() {
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
+                let _ = catching(|| {
+                    keeper.reboot_requested();
+                    Ok(String::new())
+                });
+                continue;
+            }
+            accepted => accepted?.0,
+        };
         // `list` connects and sends nothing.
         let Ok(request) = receive(&stream) else { continue };
         if request.words == ["down"] {
@@ -149,6 +161,14 @@ impl<'a> Keeper<'a> {
     }
 
     /// The index of the machine with this number.
+    fn reboot_requested(&mut self) {
+        for host in &mut self.hosts.hosts {
+            if host.shut_down_if_requested() {
+                host.boot();
+            }
+        }
+    }
+
     fn place(&self, word: &str) -> Result<usize> {
         let count = self.hosts.hosts.len();
         ensure!(count > 0, "this test bed has no machine: `add` adds one");

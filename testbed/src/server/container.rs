@@ -145,8 +145,12 @@ impl Server for Container {
     }
 
     fn reboot(&mut self) {
+        self.reboot_by("systemctl start --no-block --job-mode=replace-irreversibly reboot.target");
+    }
+
+    fn reboot_by(&mut self, script: &str) {
         // The command may be ended by the shutdown that it starts.
-        let _ = self.sh("systemctl start --no-block --job-mode=replace-irreversibly reboot.target");
+        let _ = self.sh(script);
         self.power_off();
         self.power_on();
     }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
+use types::stack_update::StackUpdate;
 
 use super::laptop::{SERVER_V4, SERVER_V6};
 use super::{Laptop, Server, System};
@@ -55,7 +56,7 @@ struct Journey<'a> {
 /// # Panics
 /// At the first thing that is not as a user expects it, after printing the server's logs.
 pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<'a>) {
-    let steps: [Step<'a>; 21] = [
+    let steps: [Step<'a>; 22] = [
         ("install the package", Journey::install),
         ("init and start", Journey::start),
         ("push from the laptop", Journey::push),
@@ -69,6 +70,7 @@ pub fn run<'a>(server: &'a mut dyn Server, laptop: &'a Laptop, options: Options<
         ("hang the daemon", Journey::hang),
         ("reboot", Journey::reboot),
         ("hard reset", Journey::reset),
+        ("let a stack update restart the machine", Journey::reboot_for_an_update),
         ("slipway upgrade, and its rollback", Journey::upgrade_and_roll_back),
         ("upgrade the package", Journey::upgrade),
         ("move to the package from an older unit", Journey::leave_older_unit),
@@ -395,6 +397,24 @@ impl Journey<'_> {
         let verdict = self.previous_shutdown();
         assert!(verdict != earlier && verdict.contains("database system was shut down"), "{verdict}");
         say(&verdict);
+    }
+
+    /// The controller of the next boot ends the update.
+    fn reboot_for_an_update(&mut self) {
+        self.add_note("before-update");
+        let status = self.root("touch /run/reboot-required; slipway status || true");
+        assert!(status.contains("reboot_needed"), "{status}");
+        self.server.reboot_by("slipway stack update --all --yes --allow-downtime");
+        let notes = self.wait_for("/notes");
+        assert!(notes.contains("before-update stopped"), "{notes}");
+        let ended = || {
+            let stack: Value = serde_json::from_str(&self.server.sh("slipway stack --json").stdout).ok()?;
+            let latest: StackUpdate = serde_json::from_value(stack["updates"]["latest"].clone()).ok()?;
+            latest.ended_ms.map(|_| latest.summary())
+        };
+        let summary = testkit::wait_until("the end of the update", TIMEOUT, ended);
+        assert!(summary.lines.iter().any(|line| line.starts_with("Hosts rebooted (1)")), "{summary:?}");
+        say(&format!("{summary:?}"));
     }
 
     fn reboot_without_a_database(&mut self) {

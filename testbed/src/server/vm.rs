@@ -167,10 +167,10 @@ impl Server for Vm<'_> {
         shell::run(ssh.arg(format!("set -e; export NO_COLOR=1\n{script}")))
     }
 
-    fn reboot(&mut self) {
+    fn reboot_by(&mut self, script: &str) {
         let earlier = self.boot_id().unwrap();
         // The connection may be ended by the shutdown that it starts.
-        let _ = self.sh("systemctl reboot");
+        let _ = self.sh(script);
         self.wait_for_boot(&earlier);
     }
 

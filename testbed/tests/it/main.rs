@@ -77,6 +77,7 @@ mod survive;
 mod tasks;
 mod test_beds;
 mod undelete;
+mod updates;
 mod uploads;
 mod user_input;
 mod verdicts;

@@ -43,6 +43,8 @@ pub struct Seen {
     pub diverted: Vec<(u16, String)>,
     /// Whether every deployer may publish host ports, as in a cluster from before that needed a higher role.
     pub has_open_host_ports: bool,
+    /// Whether no stack update starts by itself.
+    pub lacks_update_window: bool,
     /// The gaps in the guards of apps and in the sign-in of users.
     pub access: Option<api::controller::AccessReview>,
     /// Days since the host's certificate was renewed.

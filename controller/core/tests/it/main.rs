@@ -8,6 +8,7 @@ mod move_in;
 mod resource_operations;
 mod scripts;
 mod sim;
+mod stack_update;
 mod steps;
 mod verdicts;
 mod volume_moves;

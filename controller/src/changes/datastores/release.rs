@@ -2,7 +2,6 @@
 
 use api::controller::NewDatastore;
 use api::datastore::STATUS_PORT;
-use api::host::StackProgress;
 use api::objects::{ARTIFACTS, stack_generation};
 use controller_core::datastore::SLOTS_MAX;
 use stdx::IntoTree as _;
@@ -12,7 +11,7 @@ use types::job::{CheckKind, HealthCheck, Resources};
 use types::stack::{Distribution, Layer, LayerName, META_DISTRIBUTION, META_LAYERS, PostgresServer};
 use types::{ApiError, Code, ProcessType};
 
-use crate::changes::stack::{self, LayerRequest};
+use crate::changes::stack::{self, LayerRequest, layer_names};
 use crate::records::change::now_text;
 use crate::records::jobs::template;
 use crate::records::state::Controller;
@@ -53,16 +52,8 @@ fn nearest_stack(controller: &Controller, names: &[Layer], distribution: Distrib
     let mut major = None;
     let mut pgvector = None;
     for name in names {
-        let mut made = None;
         let request = LayerRequest { layer: name.clone(), distribution, generation, replaces: None, app: None };
-        stack::make(controller, &request, &mut |progress| {
-            if let StackProgress::Ready(layer) = progress {
-                made = Some(layer.clone());
-            }
-            Ok(())
-        })?;
-        let made = made
-            .ok_or_else(|| ApiError::retryable(Code::Unavailable, format!("the stack layer {name} was not built")))?;
+        let made = stack::made(controller, &request)?;
         major = match made.name {
             Layer::Postgres(server) => Some(server.major),
             _ => major.or(made.packages.keys().find_map(|name| name.strip_prefix("postgresql-")?.parse().ok())),
@@ -117,11 +108,6 @@ pub(crate) fn programs(controller: &Controller, kind: Kind, new: &NewDatastore) 
         }
     }
     Ok(artifacts)
-}
-
-fn layer_names(artifact: &Artifact) -> Vec<Layer> {
-    let names = artifact.meta.get(META_LAYERS).filter(|_| artifact.image.is_none());
-    names.into_iter().flat_map(|names| names.split(',')).filter_map(Layer::parse).collect()
 }
 
 /// The major version of the programs in a stack artifact.

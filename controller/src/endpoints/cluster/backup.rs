@@ -175,7 +175,9 @@ impl Walk<'_> {
             | BackupObject::SignInHost(_)
             | BackupObject::Traces { .. }
             | BackupObject::Standby { .. } => types::host::VISITORS_FORMAT,
-            BackupObject::Assignment(_) | BackupObject::Reservation { .. } => types::host::PLACEMENT_FORMAT,
+            BackupObject::Assignment(_) | BackupObject::Reservation { .. } | BackupObject::StackUpdates(_) => {
+                types::host::PLACEMENT_FORMAT
+            }
             _ => 0,
         };
         if self.call.number("format")?.unwrap_or(0) < u64::from(format) {
@@ -215,6 +217,9 @@ impl Walk<'_> {
         }
         if let Some(retention) = api::logs::LogRetention::stored(self.store)? {
             self.add(&BackupObject::LogRetention(retention))?;
+        }
+        if let Some(row) = api::stack_updates::SETTINGS.get(self.store, &[LATEST])? {
+            self.add(&BackupObject::StackUpdates(row.value))?;
         }
         if let Some(row) = NETWORK.get(self.store, &[LATEST])? {
             self.add(&BackupObject::Network(row.value))?;

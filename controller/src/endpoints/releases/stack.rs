@@ -1,19 +1,33 @@
-//! The stack: the generation that builds use, and its layers for external clients.
+//! The stack: the generation that builds use, its layers for external clients, and its updates.
 
-use api::controller::Stack;
+use api::controller::{self as endpoints, Stack};
 use api::host::StackProgress;
-use api::objects::{ARTIFACTS, SETTINGS, STACK_SETTING, Setting, stack_generation};
-use rpc_server::serve::{Call, LineWriter};
+use api::objects::{ARTIFACTS, stack_generation};
+use rpc_server::serve::{Call, LineWriter, Service};
 use types::ApiError;
 use types::stack::{Distribution, Layer, LayerName, META_LAYERS};
 
-use crate::changes::stack::{self, LayerRequest};
-use crate::records::change::{Change, json};
+use crate::changes::stack::{self, LayerRequest, check, outdated, settings, update};
+use crate::records::change::Caller;
 use crate::records::permissions;
 use crate::records::state::Controller;
 
+pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller> {
+    service
+        .on(&endpoints::STACK, |c, call, ()| show(c, call))
+        .on(&endpoints::STACK_SET, set)
+        .lines(&endpoints::STACK_LAYER, |c, call, (), out| layer(c, call, out))
+        .on(&endpoints::STACK_UPDATES, |c, call, ()| outdated::report(c, call.flag("downtime")))
+        .on(&endpoints::STACK_CHECK, |c, _, ()| check::run(c))
+        .on(&endpoints::STACK_UPDATE_START, |c, call, new| update::start(c, &Caller::of(call), &new))
+        .on(&endpoints::STACK_UPDATE, |c, _, ()| update::latest(c))
+        .on(&endpoints::STACK_UPDATE_CANCEL, |c, call, ()| update::cancel(c, &Caller::of(call)))
+        .on(&endpoints::STACK_SETTINGS, |c, _, ()| Ok(api::stack_updates::settings(&c.store)?))
+        .on(&endpoints::STACK_SETTINGS_SET, |c, call, new| settings::set(c, &Caller::of(call), &new))
+}
+
 /// `GET /stack`
-pub(crate) fn show(controller: &Controller, call: &Call) -> Result<Stack, ApiError> {
+fn show(controller: &Controller, call: &Call) -> Result<Stack, ApiError> {
     let mut stack = Stack { generation: stack_generation(&controller.store)?, ..Stack::default() };
     if call.flag("layers") {
         let mut used =
@@ -34,27 +48,13 @@ pub(crate) fn show(controller: &Controller, call: &Call) -> Result<Stack, ApiErr
 }
 
 /// `PUT /stack`
-pub(crate) fn set(controller: &Controller, call: &Call, new: Stack) -> Result<Stack, ApiError> {
-    let (before, _) = controller.writer.commit(call, || {
-        let before = stack_generation(&controller.store)?;
-        if new.generation <= before {
-            return Err(ApiError::invalid("generation", &format!("must be later than {before}")));
-        }
-        let setting = Setting { value: new.generation.to_string() };
-        let change = Change::new().with(|txn| SETTINGS.put_in(txn, &[STACK_SETTING], &setting));
-        Ok((change.tell(None, "stack", &setting.value, json(&new)), before))
-    })?;
-    // Builds that are under way have the generation before, and no artifact yet.
-    stack::prune(controller, before)?;
+fn set(controller: &Controller, call: &Call, new: Stack) -> Result<Stack, ApiError> {
+    stack::set_generation(controller, call.into(), &new)?;
     Ok(new)
 }
 
 /// `POST /stack/:layer`: on the first host that answers. Others take it from there.
-pub(crate) fn layer(
-    controller: &Controller,
-    call: &Call,
-    out: &mut LineWriter<'_, '_, StackProgress>,
-) -> Result<(), ApiError> {
+fn layer(controller: &Controller, call: &Call, out: &mut LineWriter<'_, '_, StackProgress>) -> Result<(), ApiError> {
     let layer = Layer::parse(call.param(0)).ok_or_else(|| ApiError::not_found("stack layer", call.param(0)))?;
     let generation = match call.number("generation")? {
         Some(asked) => permissions::need_cluster_admin(call.by(), "another generation of the stack").map(|()| asked)?,

@@ -11,6 +11,7 @@ use types::compose::{ComposeProject, HOME, META_PROJECT};
 use types::host::EndCause;
 use types::job::DownReason;
 use types::project::Reuse;
+use types::stack::META_REBASES;
 use types::{ApiError, AppId, AppName, ReleaseId, VolumeName};
 
 use super::{commands, copy, items};
@@ -157,6 +158,7 @@ pub(crate) fn cluster(
     if let Some(project) = request {
         add_deleted(controller, project, &mut cluster)?;
     }
+    keep_rebases(store, &mut cluster)?;
     let releases = cluster
         .members
         .values()
@@ -189,6 +191,28 @@ pub(crate) fn cluster(
         items::observe(controller, name, project, &mut cluster)?;
     }
     Ok(cluster)
+}
+
+/// Let the earlier releases of a service's build stand for its rebased slug. A rebase is then no change of its code, and deploying
+/// a revision does not take it back to layers without the fixes.
+fn keep_rebases(store: &StoreClient, cluster: &mut Cluster) -> Result<(), ApiError> {
+    let build_of = |release: &Release| -> Result<Option<String>, ApiError> {
+        let Some(id) = release.artifacts.first() else { return Ok(None) };
+        Ok(ARTIFACTS.get(store, &[id.as_str()])?.map(|row| row.value.build_id().to_owned()))
+    };
+    for member in cluster.members.values_mut() {
+        let Some(current) = member.release.as_ref().filter(|release| release.meta.contains_key(META_REBASES)) else {
+            continue;
+        };
+        let build = build_of(current)?;
+        let own = cluster.codes.values_mut().filter(|code| code.app_id == current.app_id);
+        for earlier in own.chain(&mut member.applied) {
+            if build.is_some() && build_of(earlier)? == build {
+                earlier.artifacts.clone_from(&current.artifacts);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Add the apps in the trash whose releases a rollback names.

@@ -295,6 +295,14 @@ fn cluster(trial: &mut Trial<'_>) {
     trial.works(ClusterAdmin, "/hosts/invite", &[]);
     trial.works(ClusterAdmin, "/hosts/h1/drain", &[("confirm", "h1")]);
     trial.works(ClusterAdmin, "/hosts/h1/undrain", &[]);
+    trial.works(ClusterAdmin, "/updates/settings", &[("window", "Sun 03:00"), ("downtime", "off")]);
+    // An update waits for an upgrade, and so is still running when it is cancelled.
+    let store = &trial.fixture.world().store;
+    api::upgrade::LOCK.put(store, &[api::objects::LATEST], &crate::host::HOST.parse().unwrap(), None).unwrap();
+    crate::stack_updates::pushed_app(trial.fixture.world(), "outdated");
+    crate::stack_updates::plant_fix(trial.fixture.world(), "good");
+    trial.works(ClusterAdmin, "/updates/start", &[]);
+    trial.works(ClusterAdmin, "/updates/cancel", &[]);
     trial.fails(ClusterAdmin, "/backups/create", &[], "backups setup");
     trial.works(
         AppAdmin,

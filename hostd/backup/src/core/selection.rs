@@ -110,6 +110,7 @@ pub(crate) fn of(objects: Vec<BackupObject>, ids: &BTreeSet<String>, existing: &
         | BackupObject::Network(_)
         | BackupObject::Reservation { .. }
         | BackupObject::LogRetention(_)
+        | BackupObject::StackUpdates(_)
         | BackupObject::RouteTimeouts(_)
         | BackupObject::TrustedProxies(_)
         | BackupObject::SignInHost(_)

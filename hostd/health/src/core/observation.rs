@@ -11,7 +11,8 @@ use types::cell::{EndedRun, Overlap};
 use types::condition::Subject;
 use types::datastore::View;
 use types::job::DownReason;
-use types::{AppId, AppName, HostId, ProcessType, ReleaseId};
+use types::stack_update::{CodeAge, StackCheck, StackUpdate, UpdateSettings};
+use types::{AppId, AppName, Digest, HostId, ProcessType, ReleaseId};
 
 /// The state of the cluster at one time.
 #[derive(Clone, Debug)]
@@ -120,6 +121,23 @@ pub struct Objects {
     pub alerts: Vec<FailingDelivery>,
     /// The connected repositories.
     pub repositories: Vec<Repository>,
+    /// What is out of date.
+    pub updates: Updates,
+}
+
+/// The rows of stack updates.
+#[derive(Clone, Debug, Default)]
+pub struct Updates {
+    /// The generation that builds use.
+    pub generation: u64,
+    /// The settings.
+    pub settings: UpdateSettings,
+    /// The latest check of the mirrors.
+    pub check: StackCheck,
+    /// The apps with an old image or language.
+    pub old_code: Vec<CodeAge>,
+    /// The latest update.
+    pub latest: Option<StackUpdate>,
 }
 
 /// An app's connection to a git repository.
@@ -164,6 +182,10 @@ pub struct AppState {
     pub users: Vec<AppId>,
     /// Present if it is a preview.
     pub preview: Option<Box<types::preview::Preview>>,
+    /// The layers of its current release that the latest check has found out of date.
+    pub outdated_layers: Vec<Digest>,
+    /// Whether it is one of the platform's own apps.
+    pub is_system: bool,
 }
 
 /// A process type that should have jobs.

@@ -22,6 +22,7 @@ mod causes;
 mod coverage;
 mod findings;
 mod repositories;
+mod updates;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const SHOP: &str = "00000000-0000-4000-8000-000000000001";
@@ -99,6 +100,8 @@ fn healthy() -> Observation {
         preview: None,
         running: [(id("web"), Process { count: 1, is_omni: false, is_routed: true })].into(),
         is_deploying: false,
+        outdated_layers: Vec::new(),
+        is_system: false,
         users: Vec::from_iter(user),
     };
     let objects = Objects {

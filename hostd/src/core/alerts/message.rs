@@ -7,6 +7,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::json;
 use types::app::{Deployment, DeploymentStatus};
 use types::condition::{Condition, Severity};
+use types::stack_update::UpdateSummary;
 use types::{AppId, DeploymentId};
 
 /// The start of the type of every alert about a deployment.
@@ -14,6 +15,9 @@ pub(crate) const DEPLOYMENT_PREFIX: &str = "deployment.";
 
 /// The type of the alert about a failed build. It has no deployment, so its data differs from theirs.
 pub(crate) const BUILD_FAILED: &str = "build.failed";
+
+/// The type of the message at the end of a stack update.
+pub(crate) const STACK_UPDATE: &str = "stack_update.ended";
 
 /// The lengths of a title, of the evidence or error, and of other text. Their sum keeps a message below the 4,096 bytes at which
 /// ntfy turns it into an attachment.
@@ -223,6 +227,33 @@ pub(crate) fn deployment(
             "id": id, "app": app, "app_name": names.app, "release": new_release, "version": names.version,
             "description": description, "created_by": created_by, "error": error,
         }}),
+        ..Alert::default()
+    }
+}
+
+/// The event at the end of a stack update.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EndedUpdate {
+    /// The event's number.
+    pub(crate) number: u64,
+    /// The store revision that wrote it.
+    pub(crate) revision: u64,
+    pub(crate) at_ms: u64,
+    pub(crate) summary: UpdateSummary,
+}
+
+pub(crate) fn ended_update(destination: &str, event: &EndedUpdate) -> Alert {
+    let UpdateSummary { id, title, lines, needs_attention } = &event.summary;
+    let details = clean(&lines.join("\n"), 2 * DETAIL_BYTES_MAX);
+    let next = if *needs_attention { "Next: `slipway stack`" } else { "No action is needed." };
+    Alert {
+        id: delivery_id(&[destination, STACK_UPDATE, id]),
+        event: STACK_UPDATE.to_owned(),
+        at_ms: event.at_ms,
+        severity: if *needs_attention { Some(Severity::Warning) } else { None },
+        title: line(title, TITLE_BYTES_MAX),
+        text: format!("{details}\n\n{next}").trim_start().to_owned(),
+        data: json!({ "stack_update": { "id": id, "needs_attention": needs_attention } }),
         ..Alert::default()
     }
 }

@@ -18,7 +18,7 @@ use types::AppId;
 use types::condition::Condition;
 use types::preview::Preview;
 
-use super::message::{self, BUILD_FAILED, DEPLOYMENT_PREFIX};
+use super::message::{self, BUILD_FAILED, DEPLOYMENT_PREFIX, STACK_UPDATE};
 
 /// Queued alerts of a destination of the cluster, and of one of an app. They bound the space that alerts take in the store.
 const CLUSTER_QUEUE_MAX: usize = 500;
@@ -119,6 +119,12 @@ pub(crate) fn wants_deployment(
     stage: DeploymentStage,
 ) -> bool {
     covers(destination, app, preview) && destination.settings.deployments.contains(&stage)
+}
+
+/// Whether it receives the message at the end of a stack update. One for critical conditions alone would wake somebody with it.
+pub(crate) fn wants_update(destination: &DestinationRecord) -> bool {
+    destination.app.is_none()
+        && destination.settings.threshold().is_some_and(|threshold| threshold < types::condition::Severity::Critical)
 }
 
 fn capacity(destination: &DestinationRecord) -> usize {
@@ -299,7 +305,9 @@ impl Outbox {
     /// sequels. Returns whether there was one.
     fn drop_outdated(&mut self, before_ms: u64, why: &str, now_ms: u64) -> bool {
         let old = || self.queue.iter().skip(1).filter(|(_, alert)| alert.at_ms < before_ms);
-        let is_event = |alert: &Alert| alert.event.starts_with(DEPLOYMENT_PREFIX) || alert.event == BUILD_FAILED;
+        let is_event = |alert: &Alert| {
+            alert.event.starts_with(DEPLOYMENT_PREFIX) || [BUILD_FAILED, STACK_UPDATE].contains(&alert.event.as_str())
+        };
         let deployment = old().find(|(_, alert)| is_event(alert)).map(|(position, _)| vec![*position]);
         let positions = deployment.or_else(|| {
             let waiting: BTreeMap<&str, u64> =

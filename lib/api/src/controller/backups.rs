@@ -149,6 +149,8 @@ pub enum BackupObject {
     Registries(super::images::RegistryRecord),
     /// The retention of logs, if it was changed.
     LogRetention(crate::logs::LogRetention),
+    /// The settings of stack updates, if they were changed.
+    StackUpdates(types::stack_update::UpdateSettings),
     /// The routers' timeouts of client connections.
     RouteTimeouts(types::route::ClientTimeouts),
     /// The dashboard's host name at which people's passkeys and their provider's redirect work.

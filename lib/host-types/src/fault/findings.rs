@@ -72,6 +72,26 @@ macro_rules! around_findings {({$($before:tt)*} {$($after:tt)*}) => {faults! {
         DatastoreBehind = "datastore_behind", Unavailable,
             "It repeats a large transaction or a change of the schema, or its host is too busy to keep up. No commit is at risk.",
             ["it ends by itself when the standby has caught up; `slipway pg info` or `slipway mysql info` shows the backlog"];
+        /// Apps or databases run on software that has updates.
+        UpdatesPending = "updates_pending", Conflict,
+            "The mirrors have newer packages than a stack layer, or jobs were started by a Slipway binary that has been replaced.",
+            ["`slipway stack update --all` shows its plan, and applies it", "`slipway stack set window=weekly` does that every week"];
+        /// A host needs a reboot.
+        RebootNeeded = "reboot_needed", Conflict,
+            "It has installed a kernel or a library that takes effect only with a reboot.",
+            ["`slipway stack update --all` reboots the hosts that need it, one at a time"];
+        /// An app's version of its language misses security fixes.
+        LanguageOutdated = "language_outdated", Conflict,
+            "The series is past its end of life, or the app asks for an exact release that is not the newest of its series. A stack update keeps that version.",
+            ["name a supported series, without its patch number, in the app's version file, and push it"];
+        /// An app's image was pulled or built long ago.
+        ImageOld = "image_old", Conflict,
+            "An image brings its own operating system, which a stack update cannot patch.",
+            ["deploy a newer image, or build it again"];
+        /// A stack update has stopped, or may have missed updates.
+        UpdateFailed = "update_failed", DeployFailed,
+            "A step has failed, the cluster was not healthy, a mirror could not be read, or the update was cancelled. The steps that had succeeded stay.",
+            ["`slipway stack` shows the cause; after its correction, `slipway stack update --all` does the rest"];
         /// A database that is being moved in is falling behind its source.
         MoveInBehind = "move_in_behind", Unavailable,
             "The source keeps its log for the move until the changes are applied here, so its disk fills up meanwhile.",

@@ -93,7 +93,7 @@ around_findings! {{
         /// A database could not be moved in.
         MoveInFailed = "move_in_failed", Conflict,
             "The source cannot be read, has something that the new database cannot hold, or was written to while the app was stopped. The app stays on its old database.",
-            ["correct the cause in the message; `slipway info` shows whether the move continues, and `--finish` then tries again"];
+            ["correct the cause in the message, and run the command again"];
     }
     "Releases and deployments" {
         /// The release does not exist.

@@ -161,9 +161,20 @@ impl Internet {
     /// Visit these pages of an app in turn, five times a second.
     #[must_use]
     pub fn visit(&self, app: &str, paths: &[&str]) -> Browser {
+        self.visit_with_timeout(app, paths, 3)
+    }
+
+    /// The same for a visitor who waits so many seconds for each page.
+    #[must_use]
+    pub fn visit_with_timeout(&self, app: &str, paths: &[&str], seconds: u32) -> Browser {
         let log = PathBuf::from(self.write("visits", ""));
         let mut command = self.machine.command("python3".as_ref());
-        command.args(["-c", include_str!("visitor.py")]).arg(&log).arg(format!("{app}.{DOMAIN}")).args(paths);
+        command
+            .args(["-c", include_str!("visitor.py")])
+            .arg(&log)
+            .arg(seconds.to_string())
+            .arg(format!("{app}.{DOMAIN}"))
+            .args(paths);
         Browser { child: command.stdin(Stdio::piped()).spawn().unwrap(), log }
     }
 }
@@ -209,6 +220,13 @@ impl Browser {
         let mut visits = Vec::from_iter(visits);
         visits.sort_by_key(|visit| visit.began);
         visits
+    }
+
+    /// The header `X-Written` of each successful response that had one.
+    #[must_use]
+    pub fn writes(&self) -> Vec<String> {
+        let text = std::fs::read_to_string(self.log.with_added_extension("writes")).unwrap();
+        text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')).map(str::to_owned).collect()
     }
 
     /// Wait until visits that began after a time have succeeded for longer than one can take to fail.

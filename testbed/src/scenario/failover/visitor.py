@@ -9,18 +9,20 @@ import sys
 import threading
 import time
 
-LOG, NAME, *PATHS = sys.argv[1:]
-TIMEOUT_S = 3
+LOG, TIMEOUT_S, NAME, *PATHS = sys.argv[1:]
 log = os.open(LOG, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND)
+writes = os.open(f"{LOG}.writes", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND)
 
 
 def fetch(address: str, path: str) -> None:
-    connection = http.client.HTTPConnection(address, timeout=TIMEOUT_S)
+    connection = http.client.HTTPConnection(address, timeout=int(TIMEOUT_S))
     try:
         connection.request("GET", path, headers={"Host": NAME})
         response = connection.getresponse()
         if response.status != 200:
             raise OSError(f"{response.status} {response.getheader('X-Slipway-Error')}")
+        if written := response.getheader("X-Written"):
+            os.write(writes, f"{written}\n".encode())
     finally:
         connection.close()
 
