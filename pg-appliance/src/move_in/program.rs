@@ -81,8 +81,19 @@ impl Program {
 
 /// The last errors, without psql's line numbers, which differ between two attempts that fail alike.
 fn cause(lines: &[String]) -> String {
-    let errors = Vec::from_iter(lines.iter().filter(|line| !line.is_empty() && !line.starts_with("left out: ")));
-    let last = errors[errors.len().saturating_sub(CAUSE_LINES)..].iter().map(|line| {
+    let errors = Vec::from_iter(
+        lines
+            .iter()
+            .filter(|line| !line.is_empty() && !line.starts_with("left out: ") && !line.starts_with("Loading ")),
+    );
+    let tail = errors.len().saturating_sub(CAUSE_LINES);
+    // The server's message may be followed by a whole statement.
+    let message = errors[..tail].iter().rfind(|line| line.contains("ERROR"));
+    let chosen = match message {
+        Some(line) if !errors[tail..].iter().any(|line| line.contains("ERROR")) => std::slice::from_ref(line),
+        _ => &errors[tail..],
+    };
+    let last = chosen.iter().map(|line| {
         let message = line.strip_prefix("psql:").and_then(|rest| Some(rest.split_once(": ")?.1));
         Vec::from_iter(message.unwrap_or(line).split_whitespace()).join(" ")
     });

@@ -37,12 +37,15 @@ as_one_transaction() {
             }
         }
 
-        function is_left_out(line,    word, name) {
+        function is_left_out(line,    word, name, unquoted) {
             split(line, word, " ")
+            # A quoted name may have an apostrophe.
+            unquoted = line
+            gsub(/"[^"]*"/, "name", unquoted)
             if (toupper(line) ~ /^(BEGIN|BEGIN TRANSACTION|START TRANSACTION|COMMIT);\r?$/) return 1
-            if (line ~ /^SET default_tablespace = / || line ~ /^(CREATE|DROP|ALTER|COMMENT ON) SCHEMA (IF EXISTS )?extensions[ ;]/) return 1
+            if (line ~ /^SET default_tablespace = / || line ~ /^(CREATE|DROP|ALTER|COMMENT ON) SCHEMA (IF EXISTS )?"?extensions"?[ ;]/) return 1
             if (line ~ /^(SELECT \* FROM pg_catalog\.pg_restore_[a-z]+_stats\(|COMMENT ON EXTENSION )/) return 1
-            if (line ~ /^ALTER [^\047]* OWNER TO [^;]*;\r?$/ || line ~ /^(GRANT|REVOKE|ALTER DEFAULT PRIVILEGES|(RE)?SET SESSION AUTHORIZATION)[ ;]/) {
+            if (unquoted ~ /^ALTER [^\047]* OWNER TO [^;]*;\r?$/ || line ~ /^(GRANT|REVOKE|ALTER DEFAULT PRIVILEGES|(RE)?SET SESSION AUTHORIZATION)[ ;]/) {
                 note("all owners and grants (the app owns everything)")
                 return 1
             }
@@ -59,7 +62,7 @@ as_one_transaction() {
                 note("event triggers, publications, subscriptions and foreign tables (tied to the old server, or need a superuser)")
                 return 1
             }
-            if (line ~ /^(CREATE|DROP|COMMENT ON) [A-Z ]+ _heroku[.; ]/) {
+            if (line ~ /^(CREATE|DROP|COMMENT ON) [A-Z ]+ "?_heroku"?[.; ]/) {
                 note("the schema _heroku (belongs to Heroku)")
                 return 1
             }
