@@ -231,7 +231,7 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
     note_variables(&resources, &current.env, &deployed.env);
     if deployed.id != target.id {
         term::note(&format!(
-            "credentials were rotated after v{}, so v{} is a copy of it with the current ones",
+            "credentials were rotated or a database was moved in after v{}, so v{} is a copy of it with the current ones",
             target.version, deployed.version
         ));
     }

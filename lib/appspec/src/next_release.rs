@@ -166,8 +166,11 @@ pub fn renewed(app: &App, resources: &[Resource], current: &Map, target: &Releas
     for resource in resources.iter().filter(|resource| !resource.replaces.is_empty()) {
         let own = addresses(&resource.env);
         let uses_it = |env: &Map| addresses(env).iter().any(|address| own.contains(address));
-        let uses_old = addresses(&env).iter().any(|address| resource.replaces.contains(address));
-        if uses_old && !uses_it(&env) && uses_it(current) {
+        let is_old =
+            |value: &String| DatabaseUrl::parse(value).is_ok_and(|url| resource.replaces.contains(&url.address()));
+        // The user returns to the old database by setting one of the resource's variables. The others still lead to the copy.
+        let has_returned = resource.env.keys().filter_map(|name| current.get(name)).any(is_old);
+        if env.values().any(is_old) && !uses_it(&env) && uses_it(current) && !has_returned {
             env = with_resource(&env, &resource.env, &resource.replaces);
         }
     }

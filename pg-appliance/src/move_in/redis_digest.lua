@@ -1,7 +1,9 @@
 -- Compares one page of keys between two servers.
--- With 'scan' and a cursor: returns a line with the next cursor, then a line for each key, with its name in hex and a digest.
+-- With 'scan' and a cursor: returns a line with the next cursor, then a line for each key,
+-- with its name in hex and a digest.
 -- With 'check' and such lines: returns the number of keys that differ here.
--- With 'size' and a cursor: returns a line with the next cursor, then the page's number of elements. A string counts one for each 100 bytes.
+-- With 'size' and a cursor: returns a line with the next cursor, then the page's number of elements.
+-- A string counts one for each 100 bytes.
 
 -- A key that is about to expire may be gone on one server only.
 local EXPIRY_MARGIN_MS = 10000

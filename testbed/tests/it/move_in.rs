@@ -67,6 +67,7 @@ fn cluster_postgres_is_followed_and_switched_under_load_by_the_guide() {
         &said,
         &["tables without a key", "public.keyless", "unlogged tables", "time zone, Europe/Berlin", "The copy follows"],
     );
+    has(&said, &["row security will not restrict the app, as their owner, in public.secrets", "ROSE_URL leads to"]);
     assert!(uses_source(host, source));
     source.sql(CHANGES);
     let said = follow_guide(host, "Finish the move", source);
@@ -90,6 +91,10 @@ fn cluster_postgres_is_followed_and_switched_under_load_by_the_guide() {
     for name in ["DATABASE_URL", "ROSE_URL"] {
         assert_eq!(host.slipway(&["--app", "blog", "env", "get", name]).ok().trim(), owned["DATABASE_URL"]);
     }
+    let _ = blog(host, &format!("env set DATABASE_URL={}", source.url())).ok();
+    let _ = blog(host, "rollback v2").ok();
+    assert!(uses_source(host, source), "a rollback undid the return to the old database");
+    assert!(!blog(host, "pg info").ok().contains("synchronous_commit"));
 }
 
 #[test]
@@ -184,13 +189,20 @@ fn cluster_postgres_without_replication_is_rehearsed_or_loaded_from_a_dump() {
 
     back(host);
     let file = host.path("home/blog.sql").display().to_string();
-    let _ = host.inside("sh", &["-c", &format!("pg_dump {} | head -c 500000 >{file}", source.url())]).ok();
+    let _ = host
+        .inside("sh", &["-c", &format!("pg_dump --quote-all-identifiers {} | head -c 500000 >{file}", source.url())])
+        .ok();
     has(
         &blog(host, &format!("resource add postgres --from {file}")).failed(),
         &["the dump is incomplete", "was deleted"],
     );
     assert!(uses_source(host, source));
-    let _ = host.inside("pg_dump", &["--file", &file, &source.url()]).ok();
+    // The source's pg_dump does not quote a word that only later versions reserve.
+    if source.sql("select count(*) from pg_get_keywords() where word = 'system_user'").trim() == "0" {
+        let _ = host.inside("pg_dump", &["--format=custom", "--file", &file, &source.url()]).ok();
+        has(&blog(host, &format!("resource add postgres --from {file}")).failed(), &["syntax error", "system_user"]);
+    }
+    let _ = host.inside("pg_dump", &["--quote-all-identifiers", "--file", &file, &source.url()]).ok();
     let _ = blog(host, &format!("resource add postgres --from {file}")).ok();
     source.assert_equals(host, "visits,audit,accounts");
 }

@@ -1,12 +1,16 @@
 //! The URL of a database server, as apps have it in their variables.
 
-use rpc::endpoint::{percent_decode, percent_encode};
+use rpc::endpoint::percent_decode;
 use types::ApiError;
 use types::app::Map;
 use types::datastore::Kind;
 
 /// The longest URL. A token of a cloud's identity service takes about 2,000 bytes.
 const BYTES_MAX: usize = 8_192;
+
+/// The options of a URL that say how to reach or trust the old server: those with one of these words in their names.
+const WORDS_OF_SERVER: [&str; 12] =
+    ["ssl", "tls", "cert", "gss", "auth", "channel_binding", "user", "pass", "host", "port", "socket", "dbname"];
 
 /// The parts of a URL, decoded. None has a control character.
 #[derive(Clone, PartialEq, Eq)]
@@ -111,7 +115,8 @@ impl DatabaseUrl {
 /// An app's variables `env` after a move into the resource with the variables `resource`. Those are set, and every other URL with one
 /// of the `replaced` addresses leads to the resource too.
 ///
-/// A replaced URL keeps its scheme, which may choose the app's driver, and the number of its Redis database.
+/// A replaced URL keeps its scheme, which may choose the app's driver, the number of its Redis database, and the options for the
+/// app's sessions.
 #[must_use]
 pub fn with_resource(env: &Map, resource: &Map, replaced: &[String]) -> Map {
     let mut after = env.clone();
@@ -129,12 +134,29 @@ pub fn with_resource(env: &Map, resource: &Map, replaced: &[String]) -> Map {
             Kind::Redis => format!("redis://{rest}/{}", old.database),
             Kind::Postgres | Kind::Mysql => format!("{}://{rest}", old.scheme),
         };
-        // Prisma names its schema there.
-        let schema = old.options.get("schema").filter(|name| *name != "public");
-        let schema = schema.map(|name| format!("?schema={}", percent_encode(name)));
-        after.insert(name.clone(), url + &schema.unwrap_or_default());
+        let options = session_options(value);
+        let separator = if url.contains('?') { "&" } else { "?" };
+        after.insert(name.clone(), if options.is_empty() { url } else { url + separator + &options });
     }
     after
+}
+
+/// The part of a URL's query that holds for any server, as it was written: drivers differ in the case and the escapes that they accept.
+fn session_options(url: &str) -> String {
+    let after_login = url.trim().rsplit('@').next().unwrap_or_default();
+    let is_kept = |pair: &&str| {
+        let Some(Ok(name)) = pair.split_once('=').map(|(name, _)| decoded(name)) else { return false };
+        let name = name.to_ascii_lowercase();
+        // Some providers route by an endpoint in `options`, which no other server accepts.
+        let is_route = name == "options"
+            && ["endpoint", "project", "cluster"].iter().any(|word| {
+                let value = pair.split_once('=').and_then(|(_, value)| percent_decode(value)).unwrap_or_default();
+                value.split(' ').any(|option| option.trim_start_matches('-').starts_with(&format!("{word}=")))
+            });
+        !is_route && *pair != "schema=public" && !WORDS_OF_SERVER.iter().any(|word| name.contains(word))
+    };
+    let query = after_login.split_once('?').unwrap_or_default().1;
+    Vec::from_iter(query.split('&').filter(is_kept)).join("&")
 }
 
 #[cfg(test)]
@@ -206,6 +228,20 @@ mod tests {
             other,
         ]);
         assert_eq!(with_resource(&before, &resource, &["old:5432/shop".to_owned()]), after);
+    }
+
+    #[test]
+    fn url_keeps_the_options_of_its_sessions_and_not_those_of_the_old_server() {
+        let resource = map(&[("DATABASE_URL", "postgres://u2:b@new:5432/app")]);
+        for (query, kept) in [
+            ("sslmode=require&options=-csearch_path%3Dshop&password=a", "?options=-csearch_path%3Dshop"),
+            ("connection_limit=5&ApplicationName=web&useSSL=true", "?connection_limit=5&ApplicationName=web"),
+            ("options=endpoint%3Dep-1&channel_binding=require&%70assword=a&schema=public", ""),
+        ] {
+            let before = map(&[("DATABASE_URL", &format!("postgres://u:a?b=c@old/shop?{query}"))]);
+            let after = with_resource(&before, &resource, &["old:5432/shop".to_owned()]);
+            assert_eq!(after["DATABASE_URL"], format!("postgres://u2:b@new:5432/app{kept}"));
+        }
     }
 
     #[test]

@@ -36,6 +36,7 @@ select json_build_object(
   'sequences', array(select name from own where relkind = 'S'),
   'views', array(select name from own where relkind = 'm' and relispopulated order by oid),
   'secured', array(select name from own where relrowsecurity),
+  'unforced', array(select name from own where relrowsecurity and not relforcerowsecurity),
   'has_large_objects', exists (select from pg_largeobject_metadata),
   'is_utf8', getdatabaseencoding() = 'UTF8'
 )

@@ -59,6 +59,13 @@ pub(in crate::move_in) fn check(context: &Context) -> Result<Facts> {
     let (tables, size) = (counted(catalog.tables.len(), "table"), format_size(server.bytes));
     context.report.note(format!("the source is PostgreSQL {major}, with {tables} in {size}"));
     context.report.note("left out: its roles, owners and grants (the app owns everything)".to_owned());
+    if !catalog.unforced.is_empty() {
+        context.report.note(format!(
+            "warning: row security will not restrict the app, as their owner, in {}; if it must, run \
+             `alter table NAME force row level security` on the source, and start the move again as a user that bypasses it",
+            listed(&catalog.unforced)
+        ));
+    }
     for row in source.rows(EXTENSION_TABLES)? {
         if let [table, condition] = row.as_slice()
             && source.value(&format!("select exists (select from {table} {condition})"))? == "t"

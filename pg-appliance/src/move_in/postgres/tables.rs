@@ -50,6 +50,8 @@ pub(super) struct Catalog {
     views: Vec<String>,
     /// The tables with row security.
     secured: Vec<String>,
+    /// Those of them whose policies do not bind their owner.
+    pub(super) unforced: Vec<String>,
     pub(super) has_large_objects: bool,
     is_utf8: bool,
 }

@@ -74,6 +74,9 @@ pub(super) fn attach(controller: &Controller, mut now: Snapshot, made: &Made) ->
     let mut resource = new_resource(&now.record, made);
     resource.replaces = replaced.iter().map(DatabaseUrl::address).collect();
     resource.replaces.dedup();
+    for note in other_variables(controller, &now, &made.env, &replaced)? {
+        now.note(note);
+    }
     let left_behind = left_behind(controller, &now, &made.env, &replaced)?;
     if !left_behind.is_empty() {
         now.note(format!(
@@ -98,6 +101,29 @@ pub(super) fn attach(controller: &Controller, mut now: Snapshot, made: &Made) ->
     let change =
         resources::join(controller, datastores::want(Change::new(), &wanted), &now.provider, &mut resource, &now.app)?;
     Ok(now.enter(resources::put(change, &resource, "resource"), Stage::Creating))
+}
+
+/// A note for each variable besides the resource's own that gets the new URL.
+fn other_variables(
+    controller: &Controller,
+    now: &Snapshot,
+    resource: &Map,
+    replaced: &[DatabaseUrl],
+) -> Result<Vec<String>, ApiError> {
+    let note = |(name, value): (String, String)| {
+        let url = DatabaseUrl::parse(&value).ok().filter(|_| !resource.contains_key(&name))?;
+        // The first is the app's own, if it has one.
+        let main = replaced.iter().find(|main| main.address() == url.address())?;
+        Some(if main.user == url.user {
+            format!("{name} leads to the source too, and gets the new URL")
+        } else {
+            format!(
+                "warning: {name} leads to the source as another user, and gets the new URL, with all of the app's rights; \
+                 unset it before the finish if it must have fewer"
+            )
+        })
+    };
+    Ok(variables(controller, &now.app)?.into_iter().filter_map(note).collect())
 }
 
 /// The variables that would still have the old server's host after the move, unless they are URLs of other databases there.
