@@ -126,22 +126,28 @@ pub fn lost_resources<'a>(resources: &'a [Resource], from: &'a Map, to: &'a Map)
 }
 
 /// The variables `to` of an earlier release, with the credentials that a rotation has replaced since. A resource was rotated if one of
-/// its URLs differs only before its `@`. Other variables with that URL or its login follow.
+/// its URLs has another login for the same database. URLs keep their options, and other variables with that login follow.
 fn with_current_credentials(resources: &[Resource], to: &Map) -> Map {
-    let server = |url: &str| url.rsplit_once('@').map(|(_, server)| server.to_owned());
+    let parts = |url: &str| {
+        let (login, rest) = url.rsplit_once('@')?;
+        Some((login.to_owned(), rest.split('?').next()?.to_owned()))
+    };
+    let is_same_server =
+        |one: &str, other: &str| parts(one).zip(parts(other)).is_some_and(|(one, other)| one.1 == other.1);
     let mut env = to.clone();
     for resource in resources {
         let mut old = to.clone();
         old.retain(|name, _| resource.env.contains_key(name));
         let is_rotated = old.iter().any(|(name, url)| {
             let new = &resource.env[name];
-            url != new && server(new).is_some() && server(url) == server(new)
+            is_same_server(url, new) && parts(url) != parts(new)
         });
         if !is_rotated {
             continue;
         }
         for (name, value) in &mut env {
-            if let Some(new) = resource.env.get(name).cloned().or_else(|| with_new_login(&old, &resource.env, value)) {
+            let own = resource.env.get(name).filter(|new| !is_same_server(value, new));
+            if let Some(new) = own.cloned().or_else(|| with_new_login(&old, &resource.env, value)) {
                 *value = new;
             }
         }

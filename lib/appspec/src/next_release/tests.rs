@@ -175,6 +175,8 @@ fn rollback_keeps_rotated_credentials_but_returns_to_another_database() {
         all
     };
     assert_eq!(with_current_credentials(&resources, &with_alias("u1")), with_alias("u2"));
+    let with_options = |login| from(json!({ "DATABASE_URL": format!("pg://{login}:x@one/app?pool=5"), "USER": login }));
+    assert_eq!(with_current_credentials(&resources, &with_options("u1")), with_options("u2"));
     for other in [from(env("u1", "two")), Map::new()] {
         assert_eq!(with_current_credentials(&resources, &other), other);
     }
