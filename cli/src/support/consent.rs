@@ -13,12 +13,13 @@ use types::{ApiError, Fault};
 use crate::support::{input, term};
 
 /// The commands that need `--yes` without a terminal, and that do not check it themselves.
-const STRICT: [&str; 7] = [
+const STRICT: [&str; 8] = [
     "process hand-back",
     "project releases",
     "project rollback",
     "route visitors",
     "route proxies",
+    "stack set",
     "user strict",
     "user reset",
 ];
