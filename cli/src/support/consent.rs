@@ -13,7 +13,10 @@ use types::{ApiError, Fault};
 use crate::support::{input, term};
 
 /// The commands that need `--yes` without a terminal, and that do not check it themselves.
-const STRICT: [&str; 8] = [
+const STRICT: [&str; 11] = [
+    "move-in-job",
+    "move-in-job order",
+    "move-in-job upload",
     "process hand-back",
     "project releases",
     "project rollback",
