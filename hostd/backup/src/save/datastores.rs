@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use api::backup_tables::{SAVED_DATASTORES, SavedDatastore, Settings};
 use api::controller::{self as endpoints, Tool};
-use api::objects::{APPS, TRASH};
+use api::objects::{APPS, RESOURCES, TRASH};
 use os::clock::WallTime;
 use pg_appliance::member_api::{folder_of, move_to};
 use pg_appliance_core::lineage;
-use store_client::Txn;
+use store_client::{StoreClient, Txn};
 use types::ApiError;
 use types::datastore::View;
 
@@ -39,6 +39,9 @@ pub(super) fn save(
         let begun_ms = now_ms();
         let saved = move_to(&repository.bucket, &options.store, &options.run_dir, id[0])
             .and_then(|()| back_up(task, &view, saved_ms > 0));
+        if saved.is_err() && is_deleted(&options.store, id[0])? {
+            continue;
+        }
         let (saved_ms, interval_ms) = if saved.is_ok() { (begun_ms, since_ms) } else { (saved_ms, interval_ms) };
         let row = SavedDatastore { history: view.wanted.history, seen_ms: now_ms(), saved_ms, interval_ms };
         while !options.commit_for(settings, SAVED_DATASTORES.put_in(Txn::new(), &id, &row))? {}
@@ -50,6 +53,11 @@ pub(super) fn save(
         );
     }
     Ok(errors)
+}
+
+/// Whether a datastore is gone, or is being deleted. That ends its backup, and is no failure of the backups.
+fn is_deleted(store: &StoreClient, id: &str) -> Result<bool> {
+    Ok(APPS.get(store, &[id])?.is_none() || RESOURCES.get(store, &[id])?.is_some_and(|row| row.value.unwanted))
 }
 
 /// An engine with a continuous log needs only a base backup of its current epoch. Any other needs a backup in this interval. So
