@@ -23,7 +23,8 @@ use types::{AppId, Fault, HostId, JobId};
 
 pub use self::tables::Tables;
 use crate::core::observation::{
-    AppState, Domain, FailingDelivery, Objects, Observation, Process, ScheduledTask, Traffic, Unread, Updates,
+    AppState, Domain, EndedMove, FailingDelivery, Objects, Observation, Process, ScheduledTask, Traffic, Unread,
+    Updates,
 };
 
 /// The checks that need the apps, with their formations and routes.
@@ -114,6 +115,8 @@ fn objects(
     let observers = gaps.allow(&["router/"], OBSERVERS.list(store, &[]))?.0;
     let routers =
         Vec::from_iter(observers.iter().filter_map(|row| Some((JobId::parse(&row.id).ok()?.host()?, row.value))));
+    let (ended, adding): (Vec<_>, _) =
+        gaps.allow(&["datastore/", "move-in/"], additions(store))?.into_iter().partition(|one| one.phase.is_final());
     let updates = gaps.allow(&["updates/"], updates(store))?;
     let mut apps = gaps.allow(OF_APPS, apps(store, tables, &formations, &routes, &deploying))?;
     note_outdated_layers(&mut apps, &formations, &updates);
@@ -138,7 +141,8 @@ fn objects(
             .into_map(),
         lacks_scheduler: lacks_scheduler(store, &formations)?,
         datastores: gaps.allow(&["datastore/"], api::datastore::views(store))?,
-        adding: gaps.allow(&["datastore/", "move-in/"], adding(store))?,
+        adding,
+        ended_moves: ended.into_iter().filter_map(ended_move).collect(),
         standbys: gaps.allow(&["standby/"], api::standbys::STANDBYS.select(store, |row| Some(row.value)))?,
         tasks: gaps.allow(&["task/"], tasks(store, tables))?,
         domains: gaps.allow(&["certificate/"], domains(store, tables, &routes))?,
@@ -173,9 +177,17 @@ fn note_outdated_layers(apps: &mut BTreeMap<AppId, AppState>, formations: &[Form
     }
 }
 
-fn adding(store: &StoreClient) -> Result<Vec<ResourceOperation>, StoreError> {
-    let is_adding = |one: &ResourceOperation| one.action == ResourceAction::Add && !one.phase.is_final();
-    api::objects::RESOURCE_OPERATIONS.select(store, |row| Some(row.value.operation).filter(is_adding))
+fn ended_move(operation: ResourceOperation) -> Option<EndedMove> {
+    let unix_ms = |text: &str| Some(os::clock::WallTime::parse(text)?.unix_millis());
+    let (began_ms, ended_ms) = (unix_ms(&operation.created_at)?, unix_ms(operation.finished_at.as_deref()?)?);
+    Some(EndedMove { operation, began_ms, ended_ms })
+}
+
+/// The operations that are adding a resource, and the ended ones that have moved a database in.
+fn additions(store: &StoreClient) -> Result<Vec<ResourceOperation>, StoreError> {
+    let is_wanted =
+        |one: &ResourceOperation| one.action == ResourceAction::Add && (!one.phase.is_final() || one.move_in.is_some());
+    api::objects::RESOURCE_OPERATIONS.select(store, |row| Some(row.value.operation).filter(is_wanted))
 }
 
 fn apps(

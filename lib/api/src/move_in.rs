@@ -11,7 +11,7 @@ use types::datastore::Kind;
 use types::move_in::Method;
 use types::{DeploymentId, TaskName};
 
-pub use self::url::{DatabaseUrl, with_resource};
+pub use self::url::{DatabaseUrl, names_server, other_logins, with_resource};
 use crate::keyring::Confidential;
 
 /// The job's process type.
@@ -56,6 +56,8 @@ pub struct Order {
     pub method: Option<Method>,
     /// The URL of the source.
     pub source: Option<Confidential>,
+    /// The user as which the app logs in to the source. It may differ from that of the URL.
+    pub app_user: String,
     /// The URL of the new datastore.
     pub target: Option<Confidential>,
 }
@@ -117,6 +119,8 @@ pub struct Report {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MoveInRecord {
+    /// The name of the variable that gets the new URL.
+    pub variable: String,
     /// The URL of the source, sealed with the operation's ID as the owner.
     pub source: Option<Confidential>,
     /// The findings of the check.

@@ -61,6 +61,9 @@ pub struct MoveIn {
     pub stage: Stage,
     /// Whether it is to finish as soon as it is ready.
     pub finish: bool,
+    /// Whether it has waited for the request to finish, so that no command may be watching it.
+    #[serde(default)]
+    pub has_waited: bool,
     /// The job that does the work, once it runs. A dump is uploaded to it.
     pub job: Option<JobId>,
     /// The job's current work, in words.
@@ -81,6 +84,9 @@ pub struct MoveIn {
     pub pause_ms: Option<u64>,
     /// The reason why the last attempt to finish was undone.
     pub setback: Option<ApiError>,
+    /// Whether it has ended without removing its replication slot from the source.
+    #[serde(default)]
+    pub has_left_slot: bool,
 }
 
 impl MoveIn {

@@ -12,6 +12,9 @@ const LINES_MAX: usize = 200;
 /// The last of them that explain a failure.
 const CAUSE_LINES: usize = 3;
 
+/// The mark before a statement that has failed, which psql prints with `ECHO=errors`.
+const STATEMENT: &str = ": STATEMENT: ";
+
 /// A running program. It is killed when this is dropped.
 pub(super) struct Program {
     /// The start of its error messages.
@@ -23,8 +26,11 @@ pub(super) struct Program {
 fn last_lines(from: impl Read) -> Vec<String> {
     let (mut from, mut lines, mut line) = (BufReader::new(from), Vec::new(), Vec::new());
     while from.by_ref().take(1 << 12).read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
-        lines.drain(..lines.len().saturating_sub(LINES_MAX - 1));
-        lines.push(String::from_utf8_lossy(&line).trim().to_owned());
+        // Its first line names its object, and the others would push the error out.
+        if lines.last().is_none_or(|last: &String| !last.contains(STATEMENT)) {
+            lines.drain(..lines.len().saturating_sub(LINES_MAX - 1));
+            lines.push(String::from_utf8_lossy(&line).trim().to_owned());
+        }
         line.clear();
     }
     lines
@@ -95,7 +101,10 @@ fn cause(lines: &[String]) -> String {
     };
     let last = chosen.iter().map(|line| {
         let message = line.strip_prefix("psql:").and_then(|rest| Some(rest.split_once(": ")?.1));
-        Vec::from_iter(message.unwrap_or(line).split_whitespace()).join(" ")
+        let words = Vec::from_iter(message.unwrap_or(line).split_whitespace()).join(" ");
+        words
+            .strip_prefix("STATEMENT: ")
+            .map_or_else(|| words.clone(), |text| format!("in {}", text.trim_end_matches(" (")))
     });
     Vec::from_iter(last).join("; ")
 }

@@ -95,6 +95,14 @@ fn cluster_postgres_is_followed_and_switched_under_load_by_the_guide() {
     let _ = blog(host, "rollback v2").ok();
     assert!(uses_source(host, source), "a rollback undid the return to the old database");
     assert!(!blog(host, "pg info").ok().contains("synchronous_commit"));
+
+    let _ = host.inside("sh", &["-c", "cd; mkdir uploads; echo kept >uploads/a"]).ok();
+    follow_guide(host, "Move files", source);
+    assert_eq!(
+        host.slipway(&["--app", "blog", "exec", "web", "--", "sh", "-c", "touch uploads/a uploads/b; cat uploads/a"])
+            .ok(),
+        "kept\n"
+    );
 }
 
 #[test]
@@ -106,6 +114,15 @@ fn cluster_move_that_cannot_finish_leaves_the_app_and_its_source_working() {
     has(&blog(host, &wrong).failed(), &["move_in_failed", "does not exist", "stays on its old database"]);
     has(&blog(host, "resource add mysql --from DATABASE_URL").failed(), &["resource add postgres"]);
     has(&blog(host, "resource add postgres --finish").failed(), &["--from SOURCE"]);
+    source.sql("create policy for_them on secrets to shop using (true)");
+    has(
+        &blog(host, "resource add postgres --from DATABASE_URL").failed(),
+        &["does not exist", "in CREATE POLICY for_them"],
+    );
+    source.sql("drop policy for_them on secrets");
+    let _ = blog(host, &format!("env set REPORT_URL={}", source.url().replace("//shop:", "//reader:"))).ok();
+    has(&blog(host, "resource add postgres --from DATABASE_URL").failed(), &["as another user with REPORT_URL"]);
+    let _ = blog(host, "env unset REPORT_URL").ok();
     let _ = blog(host, "env set REJECTS_NEW=1").ok();
     let _ = blog(host, "task set tick --at @daily -- true").ok();
     let _ = blog(host, &format!("resource add postgres --from {}", source.url())).ok();
@@ -145,6 +162,28 @@ fn cluster_move_that_cannot_finish_leaves_the_app_and_its_source_working() {
     source.assert_clean();
     assert_eq!(host.controller().call(&api::controller::ALL_RESOURCES, &[], &()).unwrap(), []);
     assert_eq!(host.get("blog").unwrap().status, 200);
+
+    // A migration ends a move that nobody watches.
+    let _ = blog(host, "resource add postgres --from DATABASE_URL").ok();
+    source.sql("create policy for_them on secrets to shop using (true)");
+    until(host, "the end", |operation, _| operation.phase == OperationPhase::Failed);
+    has(&blog(host, "resource").stderr, &["has ended", "in CREATE POLICY for_them"]);
+    let is_reported = || host.slipway(&["doctor"]).stdout.contains("(move_in_failed)").then_some(());
+    testkit::wait_until("the condition", PATIENCE, is_reported);
+    source.assert_clean();
+    source.sql("drop policy for_them on secrets");
+
+    // The app's user is not the owner, so row security binds it.
+    let _ = source.admin(&format!("create role clerk login password '{PASSWORD}'")).ok();
+    source.sql("grant all on all tables in schema public to clerk");
+    let clerk = source.url().replace("//shop:", "//clerk:");
+    assert_eq!(pg::psql(host, &clerk, "select count(*) from secrets").ok(), "1\n");
+    let _ = blog(host, &format!("env set DATABASE_URL={clerk} REJECTS_NEW=")).ok();
+    let moved = blog(host, "resource add postgres --from ROSE_URL --finish");
+    has(&moved.stderr, &["row security restricts the app in public.secrets"]);
+    let _ = moved.ok();
+    assert_eq!(Database::of(host, "blog", "DATABASE_URL").sql(host, "select count(*) from secrets").ok(), "1\n");
+    assert!(!host.slipway(&["doctor"]).stdout.contains("(move_in_failed)"));
 }
 
 /// Print the estimate of the app's newest move beside its outcome.
@@ -263,6 +302,14 @@ fn cluster_mysql_and_redis_are_rehearsed_and_switched() {
     }
 }
 
+fn drain_host_of_job(host: &Cluster) {
+    let job = until(host, "the copy", |_, now| now.stage == Stage::Ready && now.job.is_some()).move_in.unwrap().job;
+    let drained = job.unwrap().host().unwrap();
+    let _ = host.slipway(&["host", "drain", drained.as_str()]).ok();
+    until(host, "a job elsewhere", |_, now| now.job.as_ref().is_some_and(|job| job.host().unwrap() != drained));
+    let _ = host.slipway(&["host", "undrain", drained.as_str()]).ok();
+}
+
 /// One fault. The first host, through which the visitors come, keeps its power.
 fn strike(hosts: &mut Hosts, source: &Source, number: usize) {
     match number % 4 {
@@ -317,6 +364,7 @@ fn cluster_move_loses_no_write_through_twenty_faults() {
         };
         if number == 8 {
             source.sql(CHANGES);
+            drain_host_of_job(&hosts.hosts[0]);
         }
         let operation = until(&hosts.hosts[0], "the next moment for a fault", |operation, now| {
             if number >= 12 && !now.finish && now.stage == Stage::Ready {

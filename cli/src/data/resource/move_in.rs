@@ -251,9 +251,20 @@ fn upload(controller: &Client, app: &App, job: &JobId, mut file: File) -> Result
 
 /// Print the moves of an app after the list of its resources. A role that cannot see them gets nothing.
 pub(super) fn show(controller: &Client, app: &App, providers: &[Provider]) {
-    for operation in moves(controller, app).unwrap_or_default() {
+    let all = controller.call(&endpoints::RESOURCE_OPERATIONS, &[app.id.as_str()], &()).unwrap_or_default();
+    for (index, operation) in all.iter().enumerate() {
         let Some(progress) = &operation.move_in else { continue };
         let source = if progress.source.is_empty() { "a dump" } else { &progress.source };
+        if operation.phase != OperationPhase::Moving {
+            let is_newest = all[..index].iter().all(|newer| newer.provider != operation.provider);
+            if let Some(error) = operation.error.as_ref().filter(|_| is_newest) {
+                term::note(&format!("the move from {source} has ended: {}", error.message));
+                error.hint.iter().for_each(|hint| term::note(&format!("  {hint}")));
+            }
+            // The last one has the statement that removes the slot.
+            progress.notes.last().filter(|_| progress.has_left_slot).inspect(|note| term::note(note));
+            continue;
+        }
         term::note(&format!(
             "{:.8} is being moved in from {source}: {}",
             operation.resource.as_str(),

@@ -2,7 +2,7 @@
 
 use api::controller::{NewDatastore, NewResourceOperation};
 use api::keyring::Confidential;
-use api::move_in::{DatabaseUrl, MoveInRecord};
+use api::move_in::{DatabaseUrl, MoveInRecord, other_logins};
 use api::objects::RESOURCE_OPERATIONS;
 use types::app::{App, Map};
 use types::datastore::Kind;
@@ -25,7 +25,7 @@ pub(crate) fn variables(controller: &Controller, app: &App) -> Result<Map, ApiEr
 }
 
 /// The name of the variable that gets a new datastore's URL.
-pub(crate) fn main_variable(kind: Kind, new: &NewDatastore) -> String {
+fn main_variable(kind: Kind, new: &NewDatastore) -> String {
     format!("{}_URL", new.alias.as_deref().unwrap_or(kind.engine().variable_prefix))
 }
 
@@ -39,10 +39,11 @@ pub(super) fn begin(
     let Some(asked) = &new.move_in else { return Ok(None) };
     let kind =
         provider.built_in().ok_or_else(|| ApiError::invalid("the source", "is only for postgres, mysql and redis"))?;
-    check_app(controller, app, kind, &new.config)?;
+    let main = check_app(controller, app, kind, &new.config)?;
     let mut source = asked.from.as_ref().map(|from| source_url(controller, app, &from.0)).transpose()?;
     let url = source.as_deref().map(DatabaseUrl::parse).transpose()?;
     url.as_ref().map_or(Ok(()), |url| check_source(url, kind))?;
+    check_logins(&variables(controller, app)?, &main, url.as_ref())?;
     secrets::seal_texts(controller, id, source.iter_mut())?;
     let now_ms = os::clock::wall().unix_millis();
     let progress = MoveIn {
@@ -50,6 +51,7 @@ pub(super) fn begin(
         method: if url.is_some() { None } else { Some(Method::Dump) },
         stage: Stage::Checking,
         finish: asked.finish || url.is_none(),
+        has_waited: false,
         job: None,
         activity: String::new(),
         error: None,
@@ -60,13 +62,31 @@ pub(super) fn begin(
         restart_ms: 0,
         pause_ms: None,
         setback: None,
+        has_left_slot: false,
     };
-    let record =
-        MoveInRecord { source: source.map(Confidential), serial: 1, stage_ms: now_ms, ..MoveInRecord::default() };
+    let source = source.map(Confidential);
+    let record = MoveInRecord { source, variable: main, serial: 1, stage_ms: now_ms, ..MoveInRecord::default() };
     Ok(Some((progress, record)))
 }
 
-fn check_app(controller: &Controller, app: &App, kind: Kind, config: &serde_json::Value) -> Result<(), ApiError> {
+/// Refuse a move that would give a variable of a restricted user all of the app's permissions.
+pub(crate) fn check_logins(env: &Map, main: &str, source: Option<&DatabaseUrl>) -> Result<(), ApiError> {
+    let names = other_logins(env, main, source);
+    if names.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "the app logs in to the source as another user with {}, and the move would give that all of the app's permissions",
+        names.join(", ")
+    );
+    Err(Fault::Conflict.error(text).hint(format!(
+        "if it may have them, give it the value of {main}; otherwise unset it, and create a restricted login after the move, \
+         as `slipway pg login add NAME --read-only` does"
+    )))
+}
+
+/// Returns the name of the variable that gets the new URL.
+fn check_app(controller: &Controller, app: &App, kind: Kind, config: &serde_json::Value) -> Result<String, ApiError> {
     // Both came in one release.
     hosts::need_placement(&controller.store, "moving a database in")?;
     if let Some(job) = hosts::controller_before(controller, PLACEMENT_FORMAT)? {
@@ -95,7 +115,7 @@ fn check_app(controller: &Controller, app: &App, kind: Kind, config: &serde_json
             row.value.id.as_str()
         )));
     }
-    Ok(())
+    Ok(name)
 }
 
 /// The URL itself, or the value of the app's variable with that name.

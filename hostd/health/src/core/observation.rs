@@ -107,6 +107,8 @@ pub struct Objects {
     pub datastores: Vec<View>,
     /// The running operations that add a resource.
     pub adding: Vec<types::resource_operation::ResourceOperation>,
+    /// The moves of databases that have ended within the last day.
+    pub ended_moves: Vec<EndedMove>,
     /// The standbys of volumes.
     pub standbys: Vec<api::standbys::Standby>,
     /// The tasks that have a schedule.
@@ -123,6 +125,17 @@ pub struct Objects {
     pub repositories: Vec<Repository>,
     /// What is out of date.
     pub updates: Updates,
+}
+
+/// A move of a database that has ended.
+#[derive(Clone, Debug)]
+pub struct EndedMove {
+    /// Its operation.
+    pub operation: types::resource_operation::ResourceOperation,
+    /// Its start, in Unix milliseconds.
+    pub began_ms: u64,
+    /// Its end, in Unix milliseconds.
+    pub ended_ms: u64,
 }
 
 /// The rows of stack updates.

@@ -141,6 +141,42 @@ pub fn with_resource(env: &Map, resource: &Map, replaced: &[String]) -> Map {
     after
 }
 
+/// The variables that log in to a moved SQL database as neither the user of the variable `main` nor that of the `source`.
+#[must_use]
+pub fn other_logins(env: &Map, main: &str, source: Option<&DatabaseUrl>) -> Vec<String> {
+    let own = env.get(main).and_then(|url| DatabaseUrl::parse(url).ok());
+    let moved = Vec::from_iter(own.iter().chain(source).filter(|url| url.kind != Kind::Redis));
+    let is_other = |url: DatabaseUrl| {
+        moved.iter().any(|one| one.address() == url.address()) && moved.iter().all(|one| one.user != url.user)
+    };
+    env.iter()
+        .filter(|(_, value)| DatabaseUrl::parse(value).is_ok_and(is_other))
+        .map(|(name, _)| name.clone())
+        .collect()
+}
+
+/// Whether a variable seems to lead to the database of `server`. One machine often has several servers, so another port or the name
+/// of another engine tells them apart.
+#[must_use]
+pub fn names_server(name: &str, value: &str, server: &DatabaseUrl) -> bool {
+    if let Ok(url) = DatabaseUrl::parse(value) {
+        return url.address() == server.address();
+    }
+    let others: &[&str] = match server.kind {
+        Kind::Postgres => &["MYSQL", "MARIADB", "REDIS"],
+        Kind::Mysql => &["PG", "POSTGRES", "REDIS"],
+        Kind::Redis => &["PG", "POSTGRES", "MYSQL", "MARIADB", "DATABASE", "DB_"],
+    };
+    if others.iter().any(|start| name.starts_with(start)) {
+        return false;
+    }
+    let mut words = value.split(|character: char| !character.is_ascii_alphanumeric() && !"-._:".contains(character));
+    words.any(|word| {
+        let (host, port) = word.split_once(':').unwrap_or((word, ""));
+        server.host.eq_ignore_ascii_case(host) && port.parse().ok().is_none_or(|port: u16| port == server.port)
+    })
+}
+
 /// The part of a URL's query that holds for any server, as it was written: drivers differ in the case and the escapes that they accept.
 fn session_options(url: &str) -> String {
     let after_login = url.trim().rsplit('@').next().unwrap_or_default();
@@ -241,6 +277,35 @@ mod tests {
             let before = map(&[("DATABASE_URL", &format!("postgres://u:a?b=c@old/shop?{query}"))]);
             let after = with_resource(&before, &resource, &["old:5432/shop".to_owned()]);
             assert_eq!(after["DATABASE_URL"], format!("postgres://u2:b@new:5432/app{kept}"));
+        }
+    }
+
+    #[test]
+    fn third_user_of_the_source_is_found() {
+        let env = map(&[
+            ("DATABASE_URL", "postgres://app:a@old/shop"),
+            ("MIGRATE_URL", "postgres://owner:a@old/shop"),
+            ("OTHER_URL", "postgres://reader:a@old/other"),
+            ("REPORT_URL", "postgres://reader:a@old:5432/shop"),
+        ]);
+        let source = DatabaseUrl::parse(&env["MIGRATE_URL"]).unwrap();
+        assert_eq!(other_logins(&env, "DATABASE_URL", Some(&source)), ["REPORT_URL"]);
+        assert_eq!(other_logins(&env, "DATABASE_URL", None), ["MIGRATE_URL", "REPORT_URL"]);
+    }
+
+    #[test]
+    fn variable_of_another_server_on_the_same_machine_does_not_name_the_source() {
+        let [postgres, redis] = ["postgres://u@old/shop", "redis://old"].map(|url| DatabaseUrl::parse(url).unwrap());
+        for (name, value, expected) in [
+            ("PGHOST", "old", [true, false]),
+            ("REDIS_HOST", "OLD", [false, true]),
+            ("HOST", "old", [true, true]),
+            ("HOST", "older", [false, false]),
+            ("DSN", "jdbc:postgresql://old:5432/shop", [true, false]),
+            ("S3", "http://old:9000", [false, false]),
+            ("OTHER", "postgres://u@old/other", [false, false]),
+        ] {
+            assert_eq!([&postgres, &redis].map(|server| names_server(name, value, server)), expected, "{name}={value}");
         }
     }
 

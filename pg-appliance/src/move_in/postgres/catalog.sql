@@ -36,6 +36,11 @@ select json_build_object(
   'sequences', array(select name from own where relkind = 'S'),
   'views', array(select name from own where relkind = 'm' and relispopulated order by oid),
   'secured', array(select name from own where relrowsecurity),
+  'restricting', array(
+    select name from own, pg_roles app
+    where relrowsecurity and not relforcerowsecurity and rolname = current_setting('slipway.app_user')
+      and not (rolsuper or rolbypassrls or pg_has_role(app.oid, relowner, 'usage'))
+  ),
   'unforced', array(select name from own where relrowsecurity and not relforcerowsecurity),
   'has_large_objects', exists (select from pg_largeobject_metadata),
   'is_utf8', getdatabaseencoding() = 'UTF8'

@@ -59,13 +59,7 @@ pub(in crate::move_in) fn check(context: &Context) -> Result<Facts> {
     let (tables, size) = (counted(catalog.tables.len(), "table"), format_size(server.bytes));
     context.report.note(format!("the source is PostgreSQL {major}, with {tables} in {size}"));
     context.report.note("left out: its roles, owners and grants (the app owns everything)".to_owned());
-    if !catalog.unforced.is_empty() {
-        context.report.note(format!(
-            "warning: row security will not restrict the app, as their owner, in {}; if it must, run \
-             `alter table NAME force row level security` on the source, and start the move again as a user that bypasses it",
-            listed(&catalog.unforced)
-        ));
-    }
+    note_row_security(context, &catalog);
     for row in source.rows(EXTENSION_TABLES)? {
         if let [table, condition] = row.as_slice()
             && source.value(&format!("select exists (select from {table} {condition})"))? == "t"
@@ -111,6 +105,24 @@ fn obstacle(context: &Context, source: &mut Psql, catalog: &Catalog) -> Result<O
         None => source.run(&format!("select pg_drop_replication_slot({slot});")).map(|()| None),
         Some((code, _)) if code == QUERY_CANCELED => Ok(None),
         Some((_, message)) => Ok(Some(message)),
+    }
+}
+
+fn note_row_security(context: &Context, catalog: &Catalog) {
+    if !catalog.restricting.is_empty() {
+        context.report.note(format!(
+            "warning: row security restricts the app in {}, so it is forced there; it then also restricts the app's \
+             migrations and makes `slipway pg dump` fail, but not backups",
+            listed(&catalog.restricting)
+        ));
+    }
+    let others = Vec::from_iter(catalog.unforced.iter().filter(|name| !catalog.restricting.contains(name)));
+    if !others.is_empty() {
+        context.report.note(format!(
+            "warning: row security will not restrict the app, as their owner, in {}; if it must, run \
+             `alter table NAME force row level security` on the source, and start the move again as a user that bypasses it",
+            listed(others)
+        ));
     }
 }
 

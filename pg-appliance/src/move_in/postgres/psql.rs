@@ -91,7 +91,8 @@ impl Psql {
     /// A session that fails instead of seeing only some rows.
     pub(super) fn source(context: &Context) -> Result<Psql> {
         let mut session = Psql::open(context, "the source", &context.source()?)?;
-        session.run("set search_path = '';")?;
+        let app_user = pg_appliance_core::move_in::literal(&context.order.app_user);
+        session.run(&format!("set search_path = ''; set slipway.app_user = {app_user};"))?;
         Ok(session)
     }
 

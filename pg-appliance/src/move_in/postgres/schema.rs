@@ -96,7 +96,8 @@ impl Schema {
     /// Load all of it without rows, and roll that back, so that an object which cannot be created is found before a long copy.
     pub(super) fn try_out(&self, context: &Context) -> Result<()> {
         context.report.working("trying the schema");
-        let loaded = Psql::target(context)?.run(&format!("begin;\n{}\nrollback;", self.parts.concat()));
+        let loaded =
+            Psql::target(context)?.run(&format!("\\set ECHO errors\nbegin;\n{}\nrollback;", self.parts.concat()));
         loaded.map_err(|error| match error {
             TaskError::Failed(text) => TaskError::Failed(format!("the source's schema cannot be created in {text}")),
             other => other,

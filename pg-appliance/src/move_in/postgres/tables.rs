@@ -52,6 +52,8 @@ pub(super) struct Catalog {
     secured: Vec<String>,
     /// Those of them whose policies do not bind their owner.
     pub(super) unforced: Vec<String>,
+    /// Those of the latter whose policies bind the app's user, who is not their owner there.
+    pub(super) restricting: Vec<String>,
     pub(super) has_large_objects: bool,
     is_utf8: bool,
 }
@@ -191,9 +193,12 @@ impl Copier {
     }
 
     /// Run `enable` or `disable` for the tables with row security. It may bind their owner too, and so this job.
+    ///
+    /// The app owns them here, so policies that have bound it on the source are forced.
     pub(super) fn set_row_security(&mut self, verb: &str) -> Result<()> {
-        let statements =
-            self.catalog.secured.iter().map(|name| format!("alter table {name} {verb} row level security;\n"));
+        let Catalog { secured, restricting, .. } = &self.catalog;
+        let changes = secured.iter().map(|name| (name, verb)).chain(restricting.iter().map(|name| (name, "force")));
+        let statements = changes.map(|(name, verb)| format!("alter table {name} {verb} row level security;\n"));
         self.target.run(&String::from_iter(statements))
     }
 

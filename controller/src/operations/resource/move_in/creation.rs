@@ -1,7 +1,7 @@
 //! Creates the datastore of a move, so that it fits its source.
 
 use api::controller::NewDatastore;
-use api::move_in::{DatabaseUrl, with_resource};
+use api::move_in::{DatabaseUrl, names_server, with_resource};
 use api::overview::ANSWER_MAX;
 use types::app::Map;
 use types::datastore::Kind;
@@ -13,7 +13,7 @@ use types::{ApiError, Code, Fault};
 use super::super::steps::new_resource;
 use super::job;
 use super::observe::Snapshot;
-use crate::changes::resources::move_in::{main_variable, variables};
+use crate::changes::resources::move_in::variables;
 use crate::changes::resources::provider;
 use crate::records::change::Change;
 use crate::records::cluster::hosts;
@@ -36,8 +36,8 @@ fn requested(controller: &Controller, seen: &Snapshot) -> Result<NewDatastore, A
 }
 
 /// The URL that the app has in the variable that the datastore takes over, and that of the source.
-fn replaced_urls(controller: &Controller, seen: &Snapshot, new: &NewDatastore) -> Result<Vec<DatabaseUrl>, ApiError> {
-    let own = variables(controller, &seen.app)?.remove(&main_variable(seen.kind, new));
+fn replaced_urls(controller: &Controller, seen: &Snapshot) -> Result<Vec<DatabaseUrl>, ApiError> {
+    let own = variables(controller, &seen.app)?.remove(&seen.moving.variable);
     let urls = own.into_iter().chain(job::source(controller, seen)?).filter_map(|url| DatabaseUrl::parse(&url).ok());
     Ok(urls.filter(|url| url.kind == seen.kind).collect())
 }
@@ -54,7 +54,7 @@ pub(super) fn make(controller: &Controller, seen: &Snapshot) -> Result<Made, Api
         }
         new.locale = new.locale.or(facts.locale.clone());
         new.postgis = new.postgis.or(Some(facts.has_postgis));
-        if replaced_urls(controller, seen, &new)?.first().is_some_and(|url| url.scheme == "postgres") {
+        if replaced_urls(controller, seen)?.first().is_some_and(|url| url.scheme == "postgres") {
             new.scheme.get_or_insert_with(|| "postgres".to_owned());
         }
     }
@@ -70,7 +70,7 @@ pub(super) fn make(controller: &Controller, seen: &Snapshot) -> Result<Made, Api
 
 /// The change that attaches the new datastore, so that the job can reach it. The app's variables stay as they are.
 pub(super) fn attach(controller: &Controller, mut now: Snapshot, made: &Made) -> Result<Change, ApiError> {
-    let replaced = replaced_urls(controller, &now, &requested(controller, &now)?)?;
+    let replaced = replaced_urls(controller, &now)?;
     let mut resource = new_resource(&now.record, made);
     resource.replaces = replaced.iter().map(DatabaseUrl::address).collect();
     resource.replaces.dedup();
@@ -112,16 +112,8 @@ fn other_variables(
 ) -> Result<Vec<String>, ApiError> {
     let note = |(name, value): (String, String)| {
         let url = DatabaseUrl::parse(&value).ok().filter(|_| !resource.contains_key(&name))?;
-        // The first is the app's own, if it has one.
-        let main = replaced.iter().find(|main| main.address() == url.address())?;
-        Some(if main.user == url.user {
-            format!("{name} leads to the source too, and gets the new URL")
-        } else {
-            format!(
-                "warning: {name} leads to the source as another user, and gets the new URL, with all of the app's rights; \
-                 unset it before the finish if it must have fewer"
-            )
-        })
+        let is_moved = replaced.iter().any(|one| one.address() == url.address());
+        is_moved.then(|| format!("{name} leads to the source too, and gets the new URL"))
     };
     Ok(variables(controller, &now.app)?.into_iter().filter_map(note).collect())
 }
@@ -136,17 +128,10 @@ fn left_behind(
     let Some(id) = &now.app.release else { return Ok(Vec::new()) };
     let release = secrets::open(controller, controller.release(id.as_str())?.value)?;
     let addresses = Vec::from_iter(replaced.iter().map(DatabaseUrl::address));
-    let names_source = |value: &String| match DatabaseUrl::parse(value) {
-        Ok(url) => addresses.contains(&url.address()),
-        Err(_) => {
-            let mut words =
-                value.split(|character: char| !character.is_ascii_alphanumeric() && !"-._".contains(character));
-            words.any(|word| replaced.iter().any(|url| url.host.eq_ignore_ascii_case(word)))
-        }
-    };
     let after = with_resource(&release.env, resource, &addresses);
     let all = after.iter().chain(release.processes.values().flat_map(|process| &process.env));
-    Ok(all.filter(|(_, value)| names_source(value)).map(|(name, _)| name.clone()).collect())
+    let left = all.filter(|(name, value)| replaced.iter().any(|server| names_server(name, value, server)));
+    Ok(left.map(|(name, _)| name.clone()).collect())
 }
 
 /// Refuse a source that does not fit the disk of a member, with half as much again for the log and the first backup.

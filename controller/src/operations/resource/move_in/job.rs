@@ -6,7 +6,7 @@ use api::cell::ONEOFFS;
 use api::controller::{Job, NewDatastore, NewJob};
 use api::host::Exec;
 use api::keyring::Confidential;
-use api::move_in::{JOB_ARGS, ORDER_VARIABLE, Order, PROCESS_TYPE, Report, Task};
+use api::move_in::{DatabaseUrl, JOB_ARGS, ORDER_VARIABLE, Order, PROCESS_TYPE, Report, Task};
 use controller_core::move_in::Switch;
 use store_client::Txn;
 use types::app::{Artifact, Map};
@@ -18,6 +18,7 @@ use types::{ApiError, ProcessType};
 use super::observe::Snapshot;
 use crate::changes::datastores::{self, Rotation, release, tool};
 use crate::changes::jobs::order_stop;
+use crate::changes::resources::move_in::variables;
 use crate::records::change::{Change, json};
 use crate::records::ids::uuid_of;
 use crate::records::jobs::{self, template};
@@ -135,6 +136,8 @@ pub(super) fn ask(controller: &Controller, seen: &Snapshot, job: &Job) -> Result
         let variables = secrets::open_resource(controller, resource)?.env.into_iter();
         target = variables.filter(|(name, _)| name.ends_with("_URL")).min_by_key(|(name, _)| name.len());
     }
+    // It is the new database's from the switch on, when the job has no use for it.
+    let own = variables(controller, &seen.app)?.remove(&seen.moving.variable);
     let order = Order {
         serial: seen.moving.serial,
         task,
@@ -142,6 +145,7 @@ pub(super) fn ask(controller: &Controller, seen: &Snapshot, job: &Job) -> Result
         kind: seen.kind,
         method: seen.progress.method,
         source: source(controller, seen)?.map(Confidential),
+        app_user: own.and_then(|url| DatabaseUrl::parse(&url).ok()).map(|url| url.user).unwrap_or_default(),
         target: target.map(|(_, url)| Confidential(url)),
     };
     let args = JOB_ARGS.into_iter().chain(["order"]).map(str::to_owned).collect();

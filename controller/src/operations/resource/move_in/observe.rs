@@ -9,13 +9,15 @@ use controller_core::move_in::{Job, Observed, Step, Switch, next};
 use types::ApiError;
 use types::app::{App, Deployment, DeploymentStatus};
 use types::datastore::{Kind, View};
-use types::move_in::{MoveIn, Stage};
+use types::host::HostState;
+use types::move_in::{Method, MoveIn, Stage};
 use types::provider::{Provider, Resource};
 use types::resource_operation::OperationPhase;
 
 use super::super::observe::readiness;
 use super::{Mover, job};
 use crate::changes::deployments::queue;
+use crate::changes::stack::readiness::has_other_host;
 use crate::records::change::Change;
 use crate::records::jobs;
 use crate::records::resources::{self, operation};
@@ -142,6 +144,7 @@ impl Snapshot {
         let uuid = job::uuid(&self.record.operation.id, self.moving.jobs);
         self.observed.job = match running.as_ref().map(|job| memory.outcome(job, self.moving.serial)) {
             _ if self.moving.jobs == 0 || self.moving.dismisses_job => Job::Absent,
+            Some(_) if self.must_leave_host(controller)? => Job::Lost,
             Some(Some(Outcome::Working)) => Job::Working,
             Some(Some(Outcome::Done)) => Job::Done,
             Some(Some(Outcome::Failed(why))) => {
@@ -164,6 +167,15 @@ impl Snapshot {
         }
         self.progress.job = running;
         Ok(())
+    }
+
+    /// Whether the job follows its source on a host that is being drained. The drain would wait for the end of the move.
+    fn must_leave_host(&self, controller: &Controller) -> Result<bool, ApiError> {
+        let follows = self.progress.method == Some(Method::Follow)
+            && matches!(self.progress.stage, Stage::Copying | Stage::Ready);
+        let Some(host) = self.running_job().and_then(|job| job.id.host()).filter(|_| follows) else { return Ok(false) };
+        let record = api::cell::HOSTS.get(&controller.store, &[host.as_str()])?;
+        Ok(record.is_some_and(|row| row.value.state == HostState::Draining) && has_other_host(controller, &host)?)
     }
 
     fn take(&mut self, report: &Report) {

@@ -1,7 +1,7 @@
 //! The transactions of a move that concern the app. Each writes its effect together with the operation's record.
 
 use api::cell::TASKS;
-use api::move_in::with_resource;
+use api::move_in::{DatabaseUrl, with_resource};
 use controller_core::move_in::{Cause, Job, Switch, needs_job};
 use store_client::{Repeat, Txn};
 use types::app::{Deployment, DeploymentStatus, Map, Release};
@@ -12,10 +12,11 @@ use types::rollout::WARMUP_SECS;
 use types::{ApiError, Code, Fault};
 
 use super::super::steps::{broken, delete_new};
+use super::job;
 use super::observe::Snapshot;
 use crate::changes::deployments::{self, held};
 use crate::changes::releases;
-use crate::changes::resources::move_in::variables;
+use crate::changes::resources::move_in::{check_logins, variables};
 use crate::records::change::Change;
 use crate::records::jobs::tasks;
 use crate::records::resources::operation;
@@ -45,6 +46,7 @@ pub(super) fn enter(controller: &Controller, mut now: Snapshot, stage: Stage) ->
     }
     if stage == Stage::Ready {
         now.moving.dismisses_job |= !needs_job(stage, now.progress.method);
+        now.progress.has_waited |= !now.progress.finish;
         now.progress.restart_ms = restart_ms(&records::deployments::of_app(controller, &now.app)?);
     }
     Ok(now.enter(Change::new(), stage))
@@ -80,6 +82,8 @@ fn record_deployment(now: &mut Snapshot, deployment: &Deployment) {
 }
 
 pub(super) fn stop(controller: &Controller, mut now: Snapshot) -> Result<Change, ApiError> {
+    let source = job::source(controller, &now)?.and_then(|url| DatabaseUrl::parse(&url).ok());
+    check_logins(&variables(controller, &now.app)?, &now.moving.variable, source.as_ref())?;
     let (current, env, description) = next_release(controller, &now)?;
     let (id, by) = (now.record.operation.id.clone(), now.record.operation.created_by.clone());
     let (change, release) = releases::with_env(controller, &now.app, current.as_ref(), env, description, &by)?;
@@ -142,6 +146,7 @@ pub(super) fn give_up(mut now: Snapshot, error: ApiError) -> Change {
 
 pub(super) fn end(controller: &Controller, mut now: Snapshot) -> Result<Change, ApiError> {
     if now.progress.method == Some(Method::Follow) && now.observed.job != Job::Done {
+        now.progress.has_left_slot = true;
         now.note(format!(
             "warning: the replication slot may still be on the source, whose disk it would fill; remove it there: select pg_drop_replication_slot('{}')",
             slot_name(&now.record.operation.id)

@@ -35,6 +35,31 @@ fn move_that_makes_its_source_keep_its_log_is_a_condition() {
     assert_eq!(alerts("copy", 0, DAY), []);
 }
 
+#[test]
+fn move_that_ends_badly_without_a_watcher_is_a_condition() {
+    let alerts = |has_waited: bool, has_left_slot: bool, fault: Fault, is_repeated: bool| {
+        let progress = serde_json::json!({
+            "source": "db:5432/shop", "method": "follow", "stage": "cleaning", "finish": false, "activity": "", "notes": [],
+            "working_ms": NOW_MS, "restart_ms": 0, "has_waited": has_waited, "has_left_slot": has_left_slot,
+        });
+        let mut again = addition(&id(DATABASE), &progress);
+        let mut ended = again.clone();
+        again.created_at = "2027-01-01T00:00:00Z".to_owned();
+        (ended.phase, ended.error) = (types::resource_operation::OperationPhase::Failed, Some(fault.error("why")));
+        alerting(|seen| {
+            let (began_ms, ended_ms) = (NOW_MS - 3 * MINUTE, NOW_MS - MINUTE);
+            objects(seen).ended_moves =
+                vec![crate::core::observation::EndedMove { operation: ended, began_ms, ended_ms }];
+            objects(seen).adding.extend(is_repeated.then_some(again));
+        })
+    };
+    assert_eq!(alerts(true, false, Fault::MoveInFailed, false), [Fault::MoveInFailed]);
+    assert_eq!(alerts(false, false, Fault::MoveInFailed, false), [], "its command has shown the error");
+    assert_eq!(alerts(true, false, Fault::MoveInFailed, true), []);
+    assert_eq!(alerts(true, false, Fault::Conflict, false), [], "it was cancelled");
+    assert_eq!(alerts(false, true, Fault::Conflict, true), [Fault::MoveInFailed]);
+}
+
 fn restarts(seen: &mut Observation, app: &str) {
     let warning = Fault::CrashLoop.stamp(&format!("{app}/m1.0a1b2c3d was restarted 3 times and does not stay up"));
     seen.cluster.hosts[0].status.as_mut().unwrap().warnings.push(warning);
