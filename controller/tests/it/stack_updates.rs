@@ -5,8 +5,9 @@ use api::objects::LATEST;
 use testkit::wait_until;
 use types::access::Role;
 use types::app::{ArtifactKind, ProcessSpec, Release};
+use types::job::{DownReason, JobState};
 use types::stack::{META_LAYERS, META_RUNTIMES};
-use types::stack_update::StackUpdate;
+use types::stack_update::{StackUpdate, StepState};
 
 use crate::world::cli::has;
 use crate::world::{LIMIT, World, digest, map};
@@ -98,6 +99,35 @@ fn update_stops_at_a_broken_layer_and_runs_no_release_command() {
     assert_eq!(base_of(&world, "api"), (digest('5'), false));
     cli.ok("env set OTHER=2 --app api");
     assert_eq!(base_of(&world, "api"), (digest('5'), true));
+}
+
+#[test]
+fn update_rolls_back_an_app_that_gets_worse_after_its_rebase() {
+    let world = World::new();
+    let cli = world.cli();
+    pushed_app(&world, "shop");
+    cli.ok("deployments set watch=10m --app shop");
+    plant_fix(&world, "good");
+    world.client.call(&endpoints::STACK_UPDATE_START, &[], &Default::default()).unwrap();
+    wait_until("the watch", LIMIT, || {
+        let update = api::stack_updates::latest(&world.store).unwrap()?;
+        update.steps.iter().any(|step| step.state == StepState::Watched).then_some(())
+    });
+    assert_eq!(base_of(&world, "shop").0, digest('5'));
+    // Enough for the verdict, and too few for the deployment's own rollback.
+    let mut crashed = Vec::new();
+    for _ in 0..2 {
+        let is_new = |job: &endpoints::Job| job.state == "up" && !crashed.contains(&job.id);
+        let job = wait_until("a job", LIMIT, || world.jobs("shop").into_iter().find(is_new));
+        let reason = DownReason::Failed { reason: types::Fault::Crashed.stamp("it has crashed") };
+        crate::host::say(&world.store, job.id.as_str(), JobState::Down(reason));
+        crashed.push(job.id);
+    }
+    let update = wait_until("the end", LIMIT, || ended(&world));
+    let undo = world.client.call(&endpoints::DEPLOYMENTS, &["shop"], &()).unwrap().remove(0);
+    has(&serde_json::to_string(&undo).unwrap(), &["the stack update has rolled back to v"]);
+    has(&update.summary().lines.join("\n"), &["Failed: rebase shop", "it was rolled back to v"]);
+    assert_eq!((base_of(&world, "shop").0, &cli.json("stack")["generation"]), (digest('a'), &0.into()));
 }
 
 #[test]

@@ -218,6 +218,11 @@ fn cluster_window_patches_apps_and_databases_and_reboots_every_host_under_load()
     let condition = wait_until("the condition", 2 * PATIENCE, names);
     say(&format!("after {} s: {}", (os::clock::wall().unix_millis() - planted_ms) / 1_000, condition.evidence));
 
+    let sql = |statement: &str| host.slipway(&["pg", "psql", "--app", "shop", "--", "-c", statement]).ok();
+    sql("create unlogged table cache ()");
+    has(&run(host, "stack update --all --dry-run").ok(), &["whose unlogged tables are emptied"]);
+    sql("drop table cache");
+
     let _ = run(host, "stack set check=6h window=weekly").ok();
     hosts.hosts.iter().for_each(Cluster::require_reboot);
     let is_quiet = || {
