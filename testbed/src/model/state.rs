@@ -230,7 +230,7 @@ impl State {
                 app.files.iter_mut().chain(&mut app.keys).chain(rows).for_each(|marks| marks.extend([mark]));
             }
             Step::AddVolume(_) => need(app.files.replace(Marks::new()).is_none())?,
-            Step::AddRedis(_) => {
+            Step::AddRedis(_) | Step::MoveRedisIn(_) => {
                 need(app.keys.replace(Marks::new()).is_none())?;
                 app.redis_number += 1;
             }

@@ -49,6 +49,8 @@ pub enum Step {
     AddVolume(Name),
     /// Add a Redis.
     AddRedis(Name),
+    /// Move the empty Redis of another app in, and delete that app.
+    MoveRedisIn(Name),
     /// Back up everything.
     Backup,
     /// Push this code.
@@ -206,7 +208,7 @@ impl From<Step> for Move {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// The arguments of `slipway`. `TIME` stands for the end of the last backup, `JOB` for the writer's job, `HOST1` for a host,
-    /// and `REDIS` for the app's Redis.
+    /// `REDIS` for the app's Redis, and `OLD_REDIS` and `OLD_URL` for that of the app `old`.
     Cli(String),
     /// The same for a command that may fail.
     Attempt(String),
@@ -264,7 +266,7 @@ impl Step {
             &[Create(other, mark), ToggleLink(app, other), TogglePort(app), TogglePort(app), ToggleToken(app)],
             &[TogglePreview(app, mark), ResetPreview(app)],
             &[Snapshot(app, mark), Write(app, mark), RestoreSnapshot(app), RestoreSnapshot(app)],
-            &[RemoveRedis(app), RotateRedis(app)],
+            &[RemoveRedis(app), RotateRedis(app), MoveRedisIn(app)],
             &[AddSql(app, engine), RollBackSql(app), RemoveSql(app)],
             &[ComposeUp, ComposeDown, ComposeStart, ComposePromote, KillWriter, ToggleProjectLogin],
             &[Drain(1 + rng.index(2)), MoveVolume(app)],
@@ -295,6 +297,7 @@ impl Step {
             | ResetPreview(app)
             | AddVolume(app)
             | AddRedis(app)
+            | MoveRedisIn(app)
             | SetSecret(app)
             | Connect(app)
             | HandBack(app)
@@ -439,6 +442,16 @@ impl Move {
                 .collect(),
             AddVolume(_) => vec![cli("volume attach data web /data")],
             AddRedis(_) => vec![cli("resource add redis")],
+            MoveRedisIn(_) => vec![
+                global("create old --no-remote"),
+                global("resource add redis --plan single --app old"),
+                cli("link add OLD_REDIS"),
+                cli("resource add redis --from OLD_URL"),
+                cli("resource add redis --finish"),
+                cli("link remove OLD_REDIS"),
+                global("delete old --yes"),
+                global("trash purge old --yes"),
+            ],
             Backup => vec![global("backups create")],
             Push(_, code) => vec![push("main", code, false)],
             PushBroken(_, code) => vec![push("main", code, true)],

@@ -155,7 +155,7 @@ impl World {
         let mut played = Vec::new();
         let mut run = |world: &mut World, one: Move, state: &mut State| {
             if !world.has_guards && matches!(one.step, Step::ToggleGuard(..) | Step::ToggleProjectLogin)
-                || !world.has_revisions && one.step == Step::ComposePromote
+                || !world.has_revisions && matches!(one.step, Step::ComposePromote | Step::MoveRedisIn(_))
             {
                 return Ok(());
             }
@@ -251,6 +251,12 @@ impl World {
                         eventually(LIMIT, || Ok(self.host().controller().call(&endpoints::RESOURCES, &[app], &())?))?;
                     let redis = resources.iter().find(|resource| resource.env.contains_key("REDIS_URL"));
                     self.words.extend(redis.map(|redis| ("REDIS".to_owned(), redis.id.to_string())));
+                }
+                if words.contains("link add OLD_REDIS") {
+                    let resources = || Ok(self.host().controller().call(&endpoints::RESOURCES, &["old"], &())?);
+                    let mut old = eventually(LIMIT, resources)?.remove(0);
+                    self.words.insert("OLD_REDIS".to_owned(), format!("redis-{:.8}", old.id.as_str()));
+                    self.words.extend(old.env.remove("REDIS_URL").map(|url| ("OLD_URL".to_owned(), url)));
                 }
                 // Only a cluster-admin can manage a resource that has no app.
                 let one = if words.starts_with("resource attach") { Move { caller: Caller::Root, ..one } } else { one };

@@ -71,6 +71,13 @@ fn cluster_commands_change_only_what_they_name_and_can_be_undone() {
         data,
         plain(&[ComposeUp, ComposeUp, ComposePromote, KillWriter]),
         plain(&[Create("shop", 1), TogglePreview("shop", 2), ResetPreview("shop")]),
+        plain(&[
+            Create("shop", 1),
+            MoveRedisIn("shop"),
+            Write("shop", 2),
+            RotateRedis("shop"),
+            PushAndRollBack("shop", 3),
+        ]),
     ]);
 }
 
