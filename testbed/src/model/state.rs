@@ -202,7 +202,7 @@ impl State {
                 flip(&mut self.has_project_login);
             }
             Step::KillWriter => need(self.project?)?,
-            Step::Drain(_) => need(!self.apps.is_empty())?,
+            Step::Drain(_) | Step::SetUpdates => need(!self.apps.is_empty())?,
             Step::ToggleHost(name) => {
                 need(self.apps.contains_key(name) && !self.clock.is_ahead)?;
                 flip(&mut self.is_host_away);

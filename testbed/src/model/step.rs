@@ -153,6 +153,8 @@ pub enum Step {
     KillWriter,
     /// Drain a host, and let it take jobs again.
     Drain(usize),
+    /// Change the settings of stack updates, without a window that would outlast the sequence.
+    SetUpdates,
     /// Cut the power of the host with the app's Redis, or of another; or give it back.
     ToggleHost(Name),
     /// Put the clocks of the second and third host ahead, or correct them.
@@ -269,7 +271,7 @@ impl Step {
             &[RemoveRedis(app), RotateRedis(app), MoveRedisIn(app)],
             &[AddSql(app, engine), RollBackSql(app), RemoveSql(app)],
             &[ComposeUp, ComposeDown, ComposeStart, ComposePromote, KillWriter, ToggleProjectLogin],
-            &[Drain(1 + rng.index(2)), MoveVolume(app)],
+            &[Drain(1 + rng.index(2)), MoveVolume(app), SetUpdates],
             &[ToggleHost(app), RollBackRedis(app)],
             &[ToggleClock, RestoreVolume(app)],
             &[AddStandby(app), RemoveStandby(app), PromoteStandby(app)],
@@ -333,7 +335,7 @@ impl Step {
             | Purge(app)
             | RestoreApp(app) => vec![app],
             Backup | ComposeUp | ComposeDown | ComposeStart | ComposePromote | KillWriter | Drain(_)
-            | ToggleHost(_) | ToggleClock | ToggleProjectLogin => Vec::new(),
+            | ToggleHost(_) | ToggleClock | ToggleProjectLogin | SetUpdates => Vec::new(),
         }
     }
 
@@ -349,7 +351,7 @@ impl Step {
             SetMark(..) | Promote(..) | AddVolume(_) | Restart(_) | ComposeStart => Some(Caller::Deployer),
             AddRedis(_) | Rename(..) | Delete(_) | Undelete(_) | ToggleLink(..) | ToggleDomain(_) | RemoveRedis(_)
             | RollBackRedis(_) | MoveVolume(_) | RestoreVolume(_) => Some(Caller::Admin),
-            Push(..) | TogglePort(_) | RestoreApp(_) => Some(Caller::Root),
+            Push(..) | TogglePort(_) | RestoreApp(_) | SetUpdates => Some(Caller::Root),
             _ => None,
         }
     }
@@ -453,6 +455,7 @@ impl Move {
                 global("trash purge old --yes"),
             ],
             Backup => vec![global("backups create")],
+            SetUpdates => vec![global("stack set check=24h window=off")],
             Push(_, code) => vec![push("main", code, false)],
             PushBroken(_, code) => vec![push("main", code, true)],
             SetMark(_, mark) => vec![cli(&format!("env set MARK={mark}"))],

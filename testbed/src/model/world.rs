@@ -155,7 +155,8 @@ impl World {
         let mut played = Vec::new();
         let mut run = |world: &mut World, one: Move, state: &mut State| {
             if !world.has_guards && matches!(one.step, Step::ToggleGuard(..) | Step::ToggleProjectLogin)
-                || !world.has_revisions && matches!(one.step, Step::ComposePromote | Step::MoveRedisIn(_))
+                || !world.has_revisions
+                    && matches!(one.step, Step::ComposePromote | Step::MoveRedisIn(_) | Step::SetUpdates)
             {
                 return Ok(());
             }

@@ -70,7 +70,7 @@ fn cluster_commands_change_only_what_they_name_and_can_be_undone() {
         plain(&names),
         data,
         plain(&[ComposeUp, ComposeUp, ComposePromote, KillWriter]),
-        plain(&[Create("shop", 1), TogglePreview("shop", 2), ResetPreview("shop")]),
+        plain(&[Create("shop", 1), TogglePreview("shop", 2), ResetPreview("shop"), SetUpdates]),
         plain(&[
             Create("shop", 1),
             MoveRedisIn("shop"),
