@@ -236,6 +236,9 @@ fn cluster_window_patches_apps_and_databases_and_reboots_every_host_under_load()
     wait_until("the end of all warnings", PATIENCE, is_quiet);
     let receiver = Receiver::add(host, &mirror.machine);
     let browser = internet.visit_with_timeout("shop", &PAGES, 30);
+    let other_pages = Vec::from_iter(others.iter().map(|name| format!("{name}/")));
+    let other_browser =
+        internet.visit_with_timeout("app1", &Vec::from_iter(other_pages.iter().map(String::as_str)), 30);
     let began_ms = os::clock::wall().unix_millis();
     // Once, in a minute or two.
     let due = os::clock::WallTime::from_unix_millis(began_ms + 70_000).to_string();
@@ -256,8 +259,10 @@ fn cluster_window_patches_apps_and_databases_and_reboots_every_host_under_load()
         ended(&hosts.hosts[0], None)
     });
     let host = &hosts.hosts[0];
-    let (visits, writes) = (browser.since(began_ms), browser.writes());
-    drop(browser);
+    let (mut visits, writes) = (browser.since(began_ms), browser.writes());
+    let visits_per_page = visits.len() / PAGES.len();
+    visits.extend(other_browser.since(began_ms));
+    drop((browser, other_browser));
     let failed = Vec::from_iter(visits.iter().filter(|visit| visit.error.is_some()));
     let slowest = visits.iter().map(|visit| visit.ended - visit.began).max().unwrap();
     let took_s = (update.ended_ms.unwrap() - update.began_ms) / 1_000;
@@ -280,7 +285,7 @@ fn cluster_window_patches_apps_and_databases_and_reboots_every_host_under_load()
             Vec::from_iter(writes.iter().filter_map(|line| line.strip_prefix(&path[1..])).map(str::trim));
         let lost = acknowledged.iter().filter(|id| !stored.contains(*id)).count();
         say(&format!("{path}: {lost} of {} acknowledged writes are lost", acknowledged.len()));
-        assert!(lost == 0 && acknowledged.len() >= visits.len() / PAGES.len() - 1 && stored.contains("fixed"));
+        assert!(lost == 0 && acknowledged.len() >= visits_per_page - 1 && stored.contains("fixed"));
     }
     let log = host.slipway(&["log", "--app", "shop", "--lines", "10000"]).ok();
     say(&format!("the app has repeated {} attempts", log.matches("retry ").count()));

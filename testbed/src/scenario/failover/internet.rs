@@ -158,7 +158,7 @@ impl Internet {
         self.curl(&self.machine.path("root.pem").display().to_string(), &format!("https://{app}.{DOMAIN}/"));
     }
 
-    /// Visit these pages of an app in turn, five times a second.
+    /// Visit these pages of an app in turn, five times a second. A page of another app is `APP/PATH`.
     #[must_use]
     pub fn visit(&self, app: &str, paths: &[&str]) -> Browser {
         self.visit_with_timeout(app, paths, 3)
@@ -167,7 +167,7 @@ impl Internet {
     /// The same for a visitor who waits so many seconds for each page.
     #[must_use]
     pub fn visit_with_timeout(&self, app: &str, paths: &[&str], seconds: u32) -> Browser {
-        let log = PathBuf::from(self.write("visits", ""));
+        let log = PathBuf::from(self.write(&format!("visits-{app}"), ""));
         let mut command = self.machine.command("python3".as_ref());
         command
             .args(["-c", include_str!("visitor.py")])

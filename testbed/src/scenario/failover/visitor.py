@@ -14,10 +14,10 @@ log = os.open(LOG, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND)
 writes = os.open(f"{LOG}.writes", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND)
 
 
-def fetch(address: str, path: str) -> None:
+def fetch(address: str, name: str, path: str) -> None:
     connection = http.client.HTTPConnection(address, timeout=int(TIMEOUT_S))
     try:
-        connection.request("GET", path, headers={"Host": NAME})
+        connection.request("GET", path, headers={"Host": name})
         response = connection.getresponse()
         if response.status != 200:
             raise OSError(f"{response.status} {response.getheader('X-Slipway-Error')}")
@@ -27,17 +27,19 @@ def fetch(address: str, path: str) -> None:
         connection.close()
 
 
-def visit(path: str) -> None:
+def visit(page: str) -> None:
+    app, _, path = page.partition("/")
+    name = f"{app}.{NAME.partition('.')[2]}" if app else NAME
     began = time.time()
     outcome, step, looked_up = "ok", "lookup", began
     try:
-        found = socket.getaddrinfo(NAME, 80, type=socket.SOCK_STREAM)
+        found = socket.getaddrinfo(name, 80, type=socket.SOCK_STREAM)
         looked_up = time.time()
         for *_, address in found:
             step = str(address[0])
-            fetch(step, path)
+            fetch(step, name, f"/{path}")
     except (OSError, http.client.HTTPException) as error:
-        outcome = f"{step} {path}: {error!r}"
+        outcome = f"{step} {page}: {error!r}"
     os.write(log, f"{began} {looked_up} {time.time()} {outcome}\n".encode())
 
 
