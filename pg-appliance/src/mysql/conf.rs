@@ -97,11 +97,22 @@ pub(super) fn variables(memory_bytes: u64, chosen: &Map) -> Vec<(&'static str, S
         setting("innodb_lock_wait_timeout", "50".into()),
         ("sql_mode", setting("sql_mode", modes.into()).1.replace("none", "")),
         setting("transaction_isolation", "REPEATABLE-READ".into()),
+        ("character_set_collations", collations(chosen.get("default_collation_for_utf8mb4").map(String::as_str))),
         // MySQL has no such check, so its apps do not retry error 1020.
         setting("innodb_snapshot_isolation", "off".into()),
         setting("event_scheduler", "on".into()),
         ("require_secure_transport", setting("require_tls", "off".into()).1),
     ]
+}
+
+/// The collations of tables and columns that name only a character set. One that is not listed gets its `general_ci`.
+fn collations(of_utf8mb4: Option<&str>) -> String {
+    match of_utf8mb4 {
+        None | Some("utf8mb4_uca1400_ai_ci") => {
+            ["utf8mb3", "ucs2", "utf8mb4", "utf16", "utf32"].map(|set| format!("{set}={set}_uca1400_ai_ci")).join(",")
+        }
+        Some(collation) => format!("utf8mb4={collation}"),
+    }
 }
 
 /// The statement that applies the variables.

@@ -48,6 +48,13 @@ enum MysqlVerb {
     Any(Box<Verb>),
 }
 
+/// Names the tables whose values a dump rounds.
+const FLOAT_WARNING: &str = r#"mariadb --defaults-file=/tmp/login.cnf --batch --skip-column-names >&2 --execute "
+    select concat('warning: a dump keeps six digits of the FLOAT columns in ', group_concat(distinct table_name separator ', '),
+        '; a backup keeps all') from information_schema.columns
+    where table_schema = 'app' and data_type = 'float' and numeric_scale is null having count(*) > 0"
+"#;
+
 const DUMP: &str = "mariadb-dump --defaults-file=/tmp/login.cnf --single-transaction --routines --events --hex-blob \
                     --no-tablespaces app";
 
@@ -64,7 +71,7 @@ pub(crate) fn mysql(context: &Context, args: Mysql) -> Result<ExitCode> {
         MysqlVerb::Console(passed) => {
             return chosen.client(&logged_in("mariadb --defaults-file=/tmp/login.cnf --database=app"), passed);
         }
-        MysqlVerb::Dump(passed) => return chosen.dump_with(&logged_in(DUMP), passed),
+        MysqlVerb::Dump(passed) => return chosen.dump_with(&logged_in(&[FLOAT_WARNING, DUMP].concat()), passed),
         MysqlVerb::Restore { load, passed } if load.is_from_backup() && !passed.args.is_empty() => {
             Err(crate::support::failure::invalid("the client's arguments apply to a dump, not to a backup").into())
         }

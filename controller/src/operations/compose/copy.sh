@@ -83,6 +83,9 @@ copy_mysql() {
     client=$(program mariadb mysql)
     serve "$@"
     await env MYSQL_PWD="$password" "$client" -h 127.0.0.1 -u "${user:-root}" -e 'select 1'
+    MYSQL_PWD=$password "$client" -h 127.0.0.1 -u "${user:-root}" -N "$name" >&2 -e "
+        select concat('warning: the copy keeps six digits of the FLOAT columns in ', group_concat(distinct table_name separator ', '))
+        from information_schema.columns where table_schema = database() and data_type = 'float' and numeric_scale is null having count(*) > 0"
     # shellcheck disable=SC2016 # the backticks are SQL's
     {
         MYSQL_PWD=$password "$dump" --single-transaction --no-tablespaces --routines --events --hex-blob -h 127.0.0.1 \

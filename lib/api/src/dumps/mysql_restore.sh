@@ -6,8 +6,13 @@ load() {
     export LC_ALL=C
     gzip -dcf >/tmp/dump.sql || fail 'the file could not be read; nothing was changed'
     [ -s /tmp/dump.sql ] || fail 'the dump is empty; nothing was changed'
-    if head -n 5 /tmp/dump.sql | grep -aqE '^-- (MySQL|MariaDB) dump' && ! tail -n 5 /tmp/dump.sql | grep -aq '^-- Dump completed'; then
-        fail 'the dump is incomplete: it does not end with "-- Dump completed"; nothing was changed'
+    # The checks of the database know a restore by this lock.
+    local start="set @slipway_restore = get_lock('slipway_restore', 0)"
+    if head -n 5 /tmp/dump.sql | grep -aqE '^-- (MySQL|MariaDB) dump'; then
+        tail -n 5 /tmp/dump.sql | grep -aq '^-- Dump completed' ||
+            fail 'the dump is incomplete: it does not end with "-- Dump completed"; nothing was changed'
+        # A dump that names no collation means general_ci, which is not the default here.
+        start+=", character_set_collations = ''"
     fi
 
     # Dump programs escape newlines in values, so these patterns never match a row's data.
@@ -21,13 +26,11 @@ load() {
     ! grep -aqE "$definer" /tmp/dump.sql || echo "left out: DEFINER clauses; views, triggers, routines and events get the app's user" >&2
     ! grep -aqE "$replication" /tmp/dump.sql || echo 'left out: the replication state of the source' >&2
 
-    # The checks of the database know a restore by this lock.
-    local mark="do get_lock('slipway_restore', 0)"
     set -o pipefail
     mariadb --defaults-file=/tmp/login.cnf --execute 'create database if not exists app'
     sed -E -e "s#$definer#\\1#" -e "\\#$database#s/.*//" \
         -e "/$replication/{" -e ':more' -e '/;\r?$/!{s/.*//;n;bmore' -e '}' -e 's/.*//' -e '}' /tmp/dump.sql |
-        mariadb --defaults-file=/tmp/login.cnf --binary-mode --database=app --init-command="$mark" "$@" ||
+        mariadb --defaults-file=/tmp/login.cnf --binary-mode --database=app --init-command="$start" "$@" ||
         fail 'the statements before that line were applied; load a corrected dump, or run the undo command above'
     echo 'Restored the dump'
 }

@@ -139,6 +139,9 @@ const SQL_MODES: &[&str] = &[
 
 const ISOLATION_LEVELS: &[&str] = &["READ-UNCOMMITTED", "READ-COMMITTED", "REPEATABLE-READ", "SERIALIZABLE"];
 
+/// The default collations of MariaDB since 11.5, of MySQL 8, and of their earlier versions.
+const COLLATIONS: &[&str] = &["utf8mb4_uca1400_ai_ci", "utf8mb4_0900_ai_ci", "utf8mb4_general_ci"];
+
 pub(super) const MYSQL: Engine = Engine {
     layer: LayerName::Mysql,
     command: "mysql",
@@ -159,6 +162,7 @@ pub(super) const MYSQL: Engine = Engine {
         setting("innodb_lock_wait_timeout", SettingValues::Seconds(1, 86_400)),
         setting("sql_mode", SettingValues::AnyOf(SQL_MODES)),
         setting("transaction_isolation", SettingValues::OneOf(ISOLATION_LEVELS)),
+        setting("default_collation_for_utf8mb4", SettingValues::OneOf(COLLATIONS)),
         setting("innodb_snapshot_isolation", SettingValues::Switch),
         setting("event_scheduler", SettingValues::Switch),
         setting("require_tls", SettingValues::Switch),
