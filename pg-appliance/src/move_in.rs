@@ -85,6 +85,21 @@ fn differs(what: &str) -> TaskError {
     ))
 }
 
+/// Report that the final copy equals its source.
+fn note_equal(context: &Context, count: usize, noun: &str) {
+    context.report.note(format!("compared {} while the app was stopped: all are equal", counted(count, noun)));
+}
+
+/// Warn of the clients that could still write to the source.
+fn note_other_clients(context: &Context, clients: &[String]) {
+    if !clients.is_empty() {
+        let names = listed(clients);
+        context.report.note(format!(
+            "warning: other clients are connected to the source, and their later writes do not reach the new database: {names}"
+        ));
+    }
+}
+
 /// The first few of some names.
 fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     const SHOWN: usize = 5;

@@ -1,5 +1,7 @@
 //! Copies a database of MySQL or MariaDB with `mariadb-dump`, and compares the tables.
 
+mod grants;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +13,7 @@ use types::app::Map;
 use types::units::format_size;
 
 use super::program::{Program, as_unreachable, bash};
-use super::{Context, Pass, Result, TaskError, counted, differs, listed, mailbox};
+use super::{Context, Pass, Result, TaskError, counted, differs, listed, mailbox, note_equal, note_other_clients};
 
 /// The offsets of the server's time zone from UTC, in January and in July.
 const OFFSETS: &str = "select timestampdiff(minute, '2020-01-01', from_unixtime(1577836800)), \
@@ -97,6 +99,18 @@ pub(super) fn check(context: &Context) -> Result<Facts> {
     let (tables, bytes) = (counted(tables.parse().unwrap_or(0), "table"), bytes.parse().unwrap_or(0));
     context.report.note(format!("the source is MySQL {version}, with {tables} in {}", format_size(bytes)));
     context.report.note("left out: its users and their grants (the app owns everything)".to_owned());
+    if !version.contains("MariaDB") {
+        let text = "the new database is MariaDB, which lacks some of MySQL's syntax, such as the operators -> and ->>; \
+                    try the app's queries on it before the finish";
+        context.report.note(text.to_owned());
+    }
+    // The dump would fail without this privilege, after the new database has been created.
+    source.rows("show events").map_err(|error| match error {
+        TaskError::Failed(text) if text.contains("denied") => {
+            TaskError::Refused(format!("{text}; a dump needs the privileges SELECT, SHOW VIEW, TRIGGER and EVENT"))
+        }
+        other => other,
+    })?;
     if is_read_only != "0" && is_read_only != "OFF" {
         let text = "warning: the source is read-only; if it is a replica, it may lack the app's last writes";
         context.report.note(text.to_owned());
@@ -108,6 +122,24 @@ pub(super) fn check(context: &Context) -> Result<Facts> {
     let isolation =
         source.rows("show global variables where variable_name in ('transaction_isolation', 'tx_isolation')")?;
     settings.extend(isolation.into_iter().filter_map(|mut row| Some(("transaction_isolation".to_owned(), row.pop()?))));
+    // MariaDB's catalog does not show the defaults that its variable overrides.
+    let collation = source.rows("select collation(convert('' using utf8mb4))")?.concat().pop();
+    settings.extend(collation.map(|name| ("default_collation_for_utf8mb4".to_owned(), name)));
+    let versioned =
+        format!("select table_name from information_schema.tables {OF_DATABASE} and table_type = 'SYSTEM VERSIONED'");
+    let versioned = source.rows(&versioned)?.concat();
+    if !versioned.is_empty() {
+        context.report.note(format!(
+            "warning: left out: the history of the system-versioned tables {}; only their current rows are copied",
+            listed(&versioned)
+        ));
+    }
+    for (objects, privilege) in grants::hidden(&source.rows("show grants")?.concat(), &source.database) {
+        context.report.note(format!(
+            "warning: left out: any {objects} that this user cannot see, because it lacks {privilege} on the database; \
+             if there are some, cancel the move, and give --from the URL of a user who has that"
+        ));
+    }
     if source.rows(OFFSETS)?.concat() != ["0", "0"] {
         let text = "warning: the source's time zone is not UTC, and the new server's is; \
                     NOW() and TIMESTAMP columns then read differently, unless the app sets time_zone for its sessions";
@@ -126,61 +158,132 @@ pub(super) fn empty(context: &Context) -> Result<()> {
     Server::target(context)?.rows_outside(&format!("drop database if exists app; {create}")).map(drop)
 }
 
+/// A column of a table.
+struct Column {
+    name: String,
+    /// Its type, without a length.
+    kind: String,
+    /// Its collation, or `NULL`.
+    collation: String,
+}
+
+impl Column {
+    /// An expression whose text has all of its value. A server prints only six digits of a `FLOAT`, and a sign before some zeros.
+    fn exact(&self) -> String {
+        let name = quoted(&self.name);
+        if matches!(self.kind.as_str(), "float" | "double") { format!("{name} + 0e0") } else { name }
+    }
+}
+
+/// The columns of each table, in their order.
+type Tables = BTreeMap<String, Vec<Column>>;
+
+fn tables(server: &Server) -> Result<Tables> {
+    let text = |hex: &String| {
+        String::from_utf8_lossy(&data_encoding::HEXUPPER.decode(hex.as_bytes()).unwrap_or_default()).into_owned()
+    };
+    let views = server.rows(&format!("select hex(table_name) from information_schema.views {OF_DATABASE}"))?.concat();
+    let columns = format!(
+        "select hex(table_name), hex(column_name), data_type, replace(collation_name, 'utf8_', 'utf8mb3_') \
+         from information_schema.columns {OF_DATABASE} order by ordinal_position"
+    );
+    let mut tables = Tables::new();
+    for row in server.rows(&columns)? {
+        if let [table, name, kind, collation] = row.as_slice()
+            && !views.contains(table)
+        {
+            tables.entry(text(table)).or_default().push(Column {
+                name: text(name),
+                kind: kind.clone(),
+                collation: collation.clone(),
+            });
+        }
+    }
+    Ok(tables)
+}
+
+/// The dumps that make up a copy: one of the database, and one for each table with a `FLOAT`, whose values the first would round.
+fn dumps(source: &Server, tables: &Tables) -> Vec<Command> {
+    let dump = || {
+        let mut dump = source.command("mariadb-dump");
+        dump.args(["--single-transaction", "--hex-blob", "--no-tablespaces"]);
+        dump
+    };
+    let (mut whole, mut exact) = (dump(), Vec::new());
+    for (table, columns) in tables {
+        if columns.iter().all(|column| column.kind != "float") {
+            continue;
+        }
+        whole.arg(format!("--ignore-table-data={}.{table}", source.database));
+        // The program takes no expressions for columns, but puts this text at the end of its query.
+        let values = Vec::from_iter(columns.iter().map(Column::exact)).join(", ");
+        let mut one = dump();
+        one.arg(format!("--where=false union all select {values} from {}", quoted(table)));
+        one.args(["--", &source.database, table]);
+        exact.push(one);
+    }
+    whole.args(["--routines", "--events", "--", &source.database]);
+    std::iter::once(whole).chain(exact).collect()
+}
+
 pub(super) fn copy(context: &Context, pass: Pass) -> Result<()> {
     let (source, target) = (Server::source(context)?, Server::target(context)?);
     context.report.working("dumping the source");
-    let mut dump = source.command("mariadb-dump");
-    dump.args([
-        "--single-transaction",
-        "--routines",
-        "--events",
-        "--hex-blob",
-        "--no-tablespaces",
-        "--",
-        &source.database,
-    ]);
+    let tables = tables(&source)?;
     let mut load = bash(&["exec >&2\n", MYSQL_LOGIN, MYSQL_RESTORE].concat(), context.target_text());
-    let (mut dump, _, mut output) = Program::start(source.subject, &mut dump)?;
     let (mut load, mut input, _) = Program::start(target.subject, &mut load)?;
-    if std::io::copy(&mut output, &mut input).is_err() {
-        return Err(load.failure());
+    for mut command in dumps(&source, &tables) {
+        let (mut dump, _, mut output) = Program::start(source.subject, &mut command)?;
+        if std::io::copy(&mut output, &mut input).is_err() {
+            return Err(load.failure());
+        }
+        dump.end()?;
     }
-    dump.end()?;
     drop(input);
     context.report.working("loading the dump");
     load.end()?.into_iter().filter(|line| line.starts_with("left out: ")).for_each(|line| context.report.note(line));
     context.report.working("comparing the tables");
-    let (tables, different) = compare(&source, &target)?;
-    match pass {
-        // The app writes meanwhile.
-        Pass::Rehearsal => {}
-        Pass::Final if different.is_empty() => {
-            context.report.note(format!("compared {} after the last write: all are equal", counted(tables, "table")));
-        }
-        Pass::Final => return Err(differs(&listed(&different))),
+    note_collations(context, &tables, &self::tables(&target)?);
+    let different = different(&source, &target, &tables)?;
+    // The app writes during a rehearsal.
+    if pass == Pass::Rehearsal {
+        return Ok(());
     }
+    if !different.is_empty() {
+        return Err(differs(&listed(&different)));
+    }
+    note_equal(context, tables.len(), "table");
+    // A user without the PROCESS privilege sees only its own sessions.
+    let clients = source.rows(
+        "select distinct concat(user, ' at ', substring_index(host, ':', 1)) from information_schema.processlist \
+         where db = database() and id <> connection_id()",
+    );
+    note_other_clients(context, &clients.unwrap_or_default().concat());
     Ok(())
 }
 
-/// The number of tables, and the names of those whose rows differ. `CHECKSUM TABLE` differs between MySQL and MariaDB.
-fn compare(source: &Server, target: &Server) -> Result<(usize, Vec<String>)> {
-    let text = |hex: &String| {
-        String::from_utf8_lossy(&data_encoding::HEXUPPER.decode(hex.as_bytes()).unwrap_or_default()).into_owned()
-    };
-    let mut tables: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let views = source.rows(&format!("select hex(table_name) from information_schema.views {OF_DATABASE}"))?.concat();
-    let columns = format!("select hex(table_name), hex(column_name) from information_schema.columns {OF_DATABASE}");
-    for row in source.rows(&columns)? {
-        if let [table, column] = row.as_slice()
-            && !views.contains(table)
-        {
-            let value = format!("ifnull(crc32(cast({} as binary)), '')", quoted(&text(column)));
-            tables.entry(text(table)).or_default().push(value);
+/// Warn of the columns that compare and sort their text differently in the copy.
+fn note_collations(context: &Context, theirs: &Tables, ours: &Tables) {
+    let mut changed = Vec::new();
+    for (table, columns) in theirs {
+        for (old, new) in columns.iter().zip(ours.get(table).into_iter().flatten()) {
+            if old.collation != "NULL" && old.collation != new.collation {
+                changed.push(format!("{table}.{} ({} for {})", old.name, new.collation, old.collation));
+            }
         }
     }
+    if !changed.is_empty() {
+        context.report.note(format!("warning: these columns have another collation now: {}", listed(&changed)));
+    }
+}
+
+/// The names of the tables whose rows differ. `CHECKSUM TABLE` differs between MySQL and MariaDB.
+fn different(source: &Server, target: &Server, tables: &Tables) -> Result<Vec<String>> {
     let mut sql = "set time_zone = '+00:00';\n".to_owned();
-    for (table, values) in &tables {
-        sql += &format!("select count(*), sum(crc32(concat_ws(',', {}))) from {};\n", values.join(", "), quoted(table));
+    for (table, columns) in tables {
+        let checksum = |column: &Column| format!("ifnull(crc32(cast({} as binary)), '')", column.exact());
+        let values = Vec::from_iter(columns.iter().map(checksum)).join(", ");
+        sql += &format!("select count(*), sum(crc32(concat_ws(',', {values}))) from {};\n", quoted(table));
     }
     let (theirs, ours) = std::thread::scope(|scope| {
         let theirs = os::thread::scoped(scope, "checksums", || source.rows(&sql));
@@ -190,5 +293,5 @@ fn compare(source: &Server, target: &Server) -> Result<(usize, Vec<String>)> {
     let (theirs, ours) = (theirs.unwrap_or_else(|| source.rows(&sql))?, ours?);
     let is_equal = |index: usize| theirs.get(index).is_some() && theirs.get(index) == ours.get(index);
     let different = tables.keys().enumerate().filter(|(index, _)| !is_equal(*index));
-    Ok((tables.len(), different.map(|(_, name)| name.clone()).collect()))
+    Ok(different.map(|(_, name)| name.clone()).collect())
 }

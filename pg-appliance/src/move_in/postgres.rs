@@ -18,7 +18,7 @@ pub(super) use self::follower::Follower;
 use self::psql::Psql;
 use self::schema::{Part, Schema};
 use self::tables::Copier;
-use super::{Context, Pass, Result, TaskError, counted, differs, listed};
+use super::{Context, Pass, Result, TaskError, counted, differs, listed, note_equal};
 
 /// The interval at which the log that the source keeps is measured.
 const SLOT_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,6 +35,18 @@ fn end_earlier_sessions(context: &Context, session: &mut Psql) -> Result<()> {
         "select pg_terminate_backend(pid) from pg_stat_activity where application_name = {name} and pid <> pg_backend_pid() \
          and backend_type = 'client backend';"
     ))
+}
+
+/// Name the object whose rows could not be computed. A function finds its tables by the search path, which PostgreSQL empties for that.
+fn computing(object: &str, error: TaskError) -> TaskError {
+    match error {
+        TaskError::Failed(text) if text.contains("does not exist") => TaskError::Refused(format!(
+            "{object} cannot be built in {text}; if it calls a function that names an object without its schema, \
+             run this on the source: ALTER FUNCTION NAME SET search_path = public"
+        )),
+        TaskError::Failed(text) => TaskError::Failed(format!("{object} cannot be built in {text}")),
+        other => other,
+    }
 }
 
 fn drop_slot(context: &Context, source: &mut Psql) -> Result<()> {
@@ -101,7 +113,7 @@ pub(super) fn copy(context: &Context, pass: Pass) -> Result<()> {
         return Err(differs(&listed(&different)));
     }
     if pass == Pass::Final {
-        context.report.note(format!("compared {} after the last write: all are equal", counted(names.len(), "table")));
+        note_equal(context, names.len(), "table");
         copier.note_other_clients(context)?;
         copier.set_row_security("enable")?;
         schema::drop_records(&mut copier.target)?;

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 use std::process::Command;
+use std::time::Duration;
 
 use api::dumps::REDIS_PAGE;
 use api::move_in::{DatabaseUrl, Facts};
@@ -10,7 +11,7 @@ use types::app::Map;
 use types::units::format_size;
 
 use super::program::{Program, as_unreachable};
-use super::{Context, Pass, Result, TaskError, counted, differs};
+use super::{Context, Pass, Result, TaskError, counted, differs, note_equal, note_other_clients};
 
 const DIGEST: &str = include_str!("redis_digest.lua");
 
@@ -19,6 +20,9 @@ const DATABASES: u32 = 16;
 
 /// The elements that one script may read. Other clients wait for it, and get errors after five seconds.
 const PAGE_ELEMENTS_MAX: u64 = 500_000;
+
+/// The time that other clients get to show that they write. A small copy is over before most of them would.
+const WATCH_MIN: Duration = Duration::from_secs(1);
 
 struct Server {
     subject: &'static str,
@@ -84,6 +88,18 @@ impl Server {
             Some((name.strip_prefix("db")?.parse().ok()?, keys))
         };
         self.info.iter().filter_map(of_line).collect()
+    }
+
+    /// The addresses of the other clients, if the server lists them.
+    fn other_clients(&self) -> Vec<String> {
+        let list = self.call("0", &["client", "list", "type", "normal"], b"").unwrap_or_default();
+        let list = String::from_utf8_lossy(&list);
+        let address = |line: &str| {
+            let (host, _port) = line.split(' ').find_map(|field| field.strip_prefix("addr="))?.rsplit_once(':')?;
+            Some(host.to_owned())
+        };
+        let is_own = |line: &str| line.split(' ').any(|field| field == "cmd=client|list" || field == "cmd=client");
+        Vec::from_iter(list.lines().filter(|line| !is_own(line)).filter_map(address).into_set())
     }
 
     /// Run a script for each page of a database. It gets `words` and the cursor, and returns the next cursor and a line break first.
@@ -154,7 +170,7 @@ pub(super) fn empty(context: &Context) -> Result<()> {
 
 pub(super) fn copy(context: &Context, pass: Pass) -> Result<()> {
     let (source, target) = (Server::source(context)?, Server::target(context)?);
-    let (mut compared, mut different) = (0, 0);
+    let start = os::clock::now();
     for (number, keys) in source.databases() {
         let database = &number.to_string();
         context.report.working(&format!("copying {} of database {number}", counted(keys, "key")));
@@ -166,6 +182,30 @@ pub(super) fn copy(context: &Context, pass: Pass) -> Result<()> {
         })?;
         drop(input);
         load.end()?;
+    }
+    // The app writes during a rehearsal.
+    if pass == Pass::Rehearsal {
+        return compare(context, &target).map(drop);
+    }
+    let clients = source.other_clients();
+    if !clients.is_empty() {
+        os::clock::pause(WATCH_MIN.saturating_sub(os::clock::now().since(start)));
+    }
+    let (compared, different) = compare(context, &target)?;
+    if different > 0 {
+        return Err(differs(&counted(different, "key")));
+    }
+    note_equal(context, compared, "key");
+    note_other_clients(context, &clients);
+    Ok(())
+}
+
+/// The number of keys that the source has now, and of those that differ.
+fn compare(context: &Context, target: &Server) -> Result<(usize, usize)> {
+    let source = Server::source(context)?;
+    let (mut compared, mut different) = (0, 0);
+    for (number, _) in source.databases() {
+        let database = &number.to_string();
         context.report.working(&format!("comparing the keys of database {number}"));
         source.pages(database, &["eval", DIGEST, "0", "scan"], |lines| {
             let count = target.call(database, &["-x", "eval", DIGEST, "0", "check"], lines)?;
@@ -174,13 +214,5 @@ pub(super) fn copy(context: &Context, pass: Pass) -> Result<()> {
             Ok(())
         })?;
     }
-    match pass {
-        // The app writes meanwhile.
-        Pass::Rehearsal => {}
-        Pass::Final if different == 0 => {
-            context.report.note(format!("compared {} after the last write: all are equal", counted(compared, "key")));
-        }
-        Pass::Final => return Err(differs(&counted(different, "key"))),
-    }
-    Ok(())
+    Ok((compared, different))
 }

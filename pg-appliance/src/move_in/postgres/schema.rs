@@ -121,7 +121,8 @@ impl Schema {
             Part::Indexes | Part::ForeignKeys => format!("update {STATE} set part = {number};"),
         };
         let sql = self.parts.get(number - 1).map_or("", String::as_str);
-        Psql::target(context)?.run(&format!("begin;\n{sql}\n{record}\ncommit;"))
+        let loaded = Psql::target(context)?.run(&format!("\\set ECHO errors\nbegin;\n{sql}\n{record}\ncommit;"));
+        loaded.map_err(|error| if part == Part::Indexes { super::computing("an index", error) } else { error })
     }
 }
 

@@ -7,8 +7,8 @@ use serde::Deserialize;
 use types::units::format_size;
 
 use super::psql::Psql;
-use super::{end_earlier_sessions, slot};
-use crate::move_in::{Context, Result, listed};
+use super::{computing, end_earlier_sessions, slot};
+use crate::move_in::{Context, Result, listed, note_other_clients};
 
 /// The bytes between two reports of progress.
 const REPORT_BYTES: u64 = 32 << 20;
@@ -180,9 +180,10 @@ impl Copier {
         for name in &self.catalog.views {
             context.report.working(&format!("refreshing {}", listed([name])));
             // A view may depend on the database's time zone, which this session does not use.
-            self.target.run(&format!(
+            let refreshed = self.target.run(&format!(
                 "begin; set local timezone to default; set local datestyle to default; refresh materialized view {name}; commit;"
-            ))?;
+            ));
+            refreshed.map_err(|error| computing(&format!("the materialized view {}", listed([name])), error))?;
         }
         Ok(())
     }
@@ -209,10 +210,7 @@ impl Copier {
              where datname = current_database() and backend_type = 'client backend' and application_name <> {}",
             slot(context)
         ))?;
-        if !clients.is_empty() {
-            let names = listed(&clients.concat());
-            context.report.note(format!("warning: other clients are connected to the source, and stay there: {names}"));
-        }
+        note_other_clients(context, &clients.concat());
         Ok(())
     }
 }
