@@ -2,7 +2,7 @@
 //!
 //! The controller writes the desired state and provides slots. The members elect the primary, so they fail over without the controller.
 
-mod fork;
+pub(crate) mod fork;
 pub(crate) mod preview;
 pub(crate) mod release;
 pub(crate) mod slots;

@@ -87,6 +87,9 @@ pub struct MoveIn {
     /// Whether it has ended without removing its replication slot from the source.
     #[serde(default)]
     pub has_left_slot: bool,
+    /// The variables that name the old server in another form than a URL, so that the move cannot change them.
+    #[serde(default)]
+    pub left_behind: Vec<String>,
 }
 
 impl MoveIn {

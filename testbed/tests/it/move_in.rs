@@ -123,6 +123,11 @@ fn cluster_move_that_cannot_finish_leaves_the_app_and_its_source_working() {
     let _ = blog(host, &format!("env set REPORT_URL={}", source.url().replace("//shop:", "//reader:"))).ok();
     has(&blog(host, "resource add postgres --from DATABASE_URL").failed(), &["as another user with REPORT_URL"]);
     let _ = blog(host, "env unset REPORT_URL").ok();
+    let address = api::move_in::DatabaseUrl::parse(&source.url()).unwrap().host;
+    let _ = host.slipway(&["create", "crm", "--no-remote"]).ok();
+    let _ = host.slipway(&["--app", "crm", "env", "set", &format!("DB_HOST={address}")]).ok();
+    let by_host = host.slipway(&["--app", "crm", "resource", "add", "postgres", "--from", &source.url()]);
+    has(&by_host.failed(), &["finds the source by DB_HOST", "read DATABASE_URL"]);
     let _ = blog(host, "env set REJECTS_NEW=1").ok();
     let _ = blog(host, "task set tick --at @daily -- true").ok();
     let _ = blog(host, &format!("resource add postgres --from {}", source.url())).ok();
@@ -179,8 +184,13 @@ fn cluster_move_that_cannot_finish_leaves_the_app_and_its_source_working() {
     let clerk = source.url().replace("//shop:", "//clerk:");
     assert_eq!(pg::psql(host, &clerk, "select count(*) from secrets").ok(), "1\n");
     let _ = blog(host, &format!("env set DATABASE_URL={clerk} REJECTS_NEW=")).ok();
-    let moved = blog(host, "resource add postgres --from ROSE_URL --finish");
-    has(&moved.stderr, &["row security restricts the app in public.secrets"]);
+    has(
+        &blog(host, "resource add postgres --from ROSE_URL").stderr,
+        &["row security restricts the app in public.secrets"],
+    );
+    let _ = blog(host, &format!("env set DB_HOST={address}")).ok();
+    let moved = blog(host, "resource add postgres --finish");
+    has(&moved.stderr, &["code that reads", "DB_HOST"]);
     let _ = moved.ok();
     assert_eq!(Database::of(host, "blog", "DATABASE_URL").sql(host, "select count(*) from secrets").ok(), "1\n");
     assert!(!host.slipway(&["doctor"]).stdout.contains("(move_in_failed)"));
@@ -203,6 +213,12 @@ fn cluster_postgres_without_replication_is_rehearsed_or_loaded_from_a_dump() {
     let _ = source.admin("alter role shop noreplication").ok();
     source.sql(CHANGES);
     deploy_app(host, source);
+    source.sql(
+        "create function total() returns bigint language plpgsql as 'begin return (select count(*) from visits); end'; \
+         create materialized view totals as select total()",
+    );
+    has(&blog(host, "resource add postgres --from DATABASE_URL").failed(), &["view public.totals", "SET search_path"]);
+    source.sql("drop function total cascade");
     let _ = blog(host, "env set REJECTS_NEW=1").ok();
     let load = Load::start(host, 20);
     has(&follow_guide(host, "Start the move", source), &["it cannot be followed", "Expect blog to be down for"]);
@@ -257,7 +273,10 @@ fn cluster_mysql_and_redis_are_rehearsed_and_switched() {
     let tables = format!(
         "create table `a b` (id int auto_increment primary key, text varchar(999), bytes blob, share double, at timestamp default now()); \
          insert into `a b` (text, bytes, share) select repeat(md5(seq), 30), x'00ff', seq / 7e0 from seq_1_to_{rows}; \
-         create view few as select id from `a b` limit 3"
+         create table `c.d` (place float, flags bit(9), kind enum('a'), hidden float invisible default 16777216); \
+         insert into `c.d` values (52.520008, 257, 'a'); create trigger zero before insert on `c.d` for each row set new.place = 0; \
+         create table prices (name text charset utf8mb3) with system versioning; \
+         create view few as select id, place + 0e0 as exact, hidden + 0e0 as large from `a b`, `c.d` order by id limit 3"
     );
     let keys = format!(
         "for n = 1, {rows} do redis.call('set', 'k' .. n, string.rep(n, 40)) end redis.call('set', '\\255 \\n', '\\0', 'ex', 9999) \
@@ -268,7 +287,12 @@ fn cluster_mysql_and_redis_are_rehearsed_and_switched() {
             "mysql",
             "MYSQL_URL",
             &["console", "--", "-e", &tables],
-            &["console", "--", "-Ne", "checksum table `a b`; select * from few"],
+            &[
+                "console",
+                "--",
+                "-Ne",
+                "checksum table `a b`, `c.d`; select * from few; select collation(max(name)) from prices",
+            ],
         ),
         (
             "redis",
@@ -280,20 +304,48 @@ fn cluster_mysql_and_redis_are_rehearsed_and_switched() {
     for (engine, variable, fill, read) in cases {
         let on = |app: &str, words: &[&str]| host.slipway(&[&["--app", app, engine], words].concat()).ok();
         let _ = host.slipway(&["--app", "old", "resource", "add", engine]).ok();
+        if engine == "mysql" {
+            on("old", &["set", "default_collation_for_utf8mb4=utf8mb4_0900_ai_ci"]);
+        }
         on("old", fill);
         let old = host.controller().call(&api::controller::RESOURCES, &["old"], &()).unwrap().remove(0);
         let _ = blog(host, &format!("link add {engine}-{:.8}", old.id.as_str())).ok();
         let _ = host.slipway(&["--app", "blog", "env", "set", &format!("{variable}={}", old.env[variable])]).ok();
-        has(&blog(host, &format!("resource add {engine} --from {variable}")).ok(), &["Expect blog to be down for"]);
+        let rehearsed = blog(host, &format!("resource add {engine} --from {variable}"));
+        if engine == "mysql" {
+            has(&rehearsed.stderr, &["the history of the system-versioned tables prices"]);
+            assert!(!rehearsed.stderr.contains("cannot see") && !rehearsed.stderr.contains("another collation"));
+        }
+        has(&rehearsed.ok(), &["Expect blog to be down for"]);
+        if engine == "redis" {
+            let binary = shell::binary().display().to_string();
+            let writes = ["--app", "old", "redis", "cli", "--", "-r", "2000", "-i", "0.3", "incr", "other"];
+            let writer = host.hold(&[&[binary.as_str()], &writes[..]].concat());
+            let other = || on("old", &["cli", "--", "get", "other"]).trim().parse::<u32>().ok();
+            testkit::wait_until("the writer", PATIENCE, other);
+            has(&blog(host, "resource add redis --finish").failed(), &["1 key differed", "another client"]);
+            // The writer's job may outlast its command, and cannot increment a word.
+            on("old", &["cli", "--", "set", "other", "ended"]);
+            drop(writer);
+        }
         let load = Load::start(host, 20);
         let out = blog(host, &format!("resource add {engine} --finish"));
         let visits = load.stop();
         assert!(out.code == 0 && out.stderr.contains("all are equal"), "{out}");
+        has(&out.stderr, &["backed up the new database"]);
         assert!(on("old", read).lines().count() >= 4 && on("blog", read) == on("old", read));
         assert_ne!(host.slipway(&["--app", "blog", "env", "get", variable]).ok().trim(), old.env[variable]);
         report_estimate(host, engine, visits.longest_wait);
 
         let file = host.path("home/dump").display().to_string();
+        if engine == "mysql" {
+            assert_eq!(
+                on("blog", &["console", "--", "-Ne", "select collation(convert(1 using utf8mb4))"]),
+                "utf8mb4_0900_ai_ci\n"
+            );
+            has(&host.slipway(&["--app", "old", "mysql", "dump", "--", "--no-data"]).stderr, &["six digits", "c.d"]);
+            on("old", &["console", "--", "-e", "alter table `c.d` modify place double, modify hidden double"]);
+        }
         let _ =
             host.inside("sh", &["-c", &format!("{} --app old {engine} dump >{file}", shell::binary().display())]).ok();
         let _ = blog(host, &format!("resource add {engine} --as COPY_{} --from {file}", engine.to_uppercase())).ok();

@@ -196,7 +196,12 @@ fn follow(
         let pause =
             progress.pause_ms.map(|ms| format!(", after a pause of {}", term::duration(Duration::from_millis(ms))));
         let name = format!("{}-{:.8}", provider.name, operation.resource.as_str());
-        term::out(&format!("{} uses {name}{}", app.name, pause.unwrap_or_default()));
+        let verb = if progress.left_behind.is_empty() { "uses" } else { "has the URL of" };
+        term::out(&format!("{} {verb} {name}{}", app.name, pause.unwrap_or_default()));
+        if !progress.left_behind.is_empty() {
+            let names = progress.left_behind.join(", ");
+            term::note(&format!("warning: code that reads {names} still uses the old database; change it now"));
+        }
         return Ok(());
     }
     term::out(&outlook(app, &progress));

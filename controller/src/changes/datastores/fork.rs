@@ -33,7 +33,7 @@ pub(super) fn ensure_backup(controller: &Controller, source: &View) -> Result<()
     }
 }
 
-fn back_up(controller: &Controller, source: &View) -> Result<(), ApiError> {
+pub(crate) fn back_up(controller: &Controller, source: &View) -> Result<(), ApiError> {
     let member = source.serving().ok_or_else(|| not_running(source))?;
     tool::run(controller, source, member, Tool::Backup, Map::new())?.map(drop).map_err(|why| {
         let error = Fault::DatastoreFailed.error(format!("{} could not be backed up: {why}", source.wanted.name));

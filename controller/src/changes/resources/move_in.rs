@@ -2,7 +2,7 @@
 
 use api::controller::{NewDatastore, NewResourceOperation};
 use api::keyring::Confidential;
-use api::move_in::{DatabaseUrl, MoveInRecord, other_logins};
+use api::move_in::{DatabaseUrl, MoveInRecord, names_server, other_logins};
 use api::objects::RESOURCE_OPERATIONS;
 use types::app::{App, Map};
 use types::datastore::Kind;
@@ -43,7 +43,7 @@ pub(super) fn begin(
     let mut source = asked.from.as_ref().map(|from| source_url(controller, app, &from.0)).transpose()?;
     let url = source.as_deref().map(DatabaseUrl::parse).transpose()?;
     url.as_ref().map_or(Ok(()), |url| check_source(url, kind))?;
-    check_logins(&variables(controller, app)?, &main, url.as_ref())?;
+    check_variables(&variables(controller, app)?, &main, url.as_ref())?;
     secrets::seal_texts(controller, id, source.iter_mut())?;
     let now_ms = os::clock::wall().unix_millis();
     let progress = MoveIn {
@@ -63,14 +63,34 @@ pub(super) fn begin(
         pause_ms: None,
         setback: None,
         has_left_slot: false,
+        left_behind: Vec::new(),
     };
     let source = source.map(Confidential);
     let record = MoveInRecord { source, variable: main, serial: 1, stage_ms: now_ms, ..MoveInRecord::default() };
     Ok(Some((progress, record)))
 }
 
+/// Refuse a move that the app's variables do not fit. `main` is the one that gets the new URL.
+pub(crate) fn check_variables(env: &Map, main: &str, source: Option<&DatabaseUrl>) -> Result<(), ApiError> {
+    check_logins(env, main, source)?;
+    source.map_or(Ok(()), |source| check_url_is_read(env, main, source))
+}
+
+/// Refuse a move after which the app would go on writing to the source, because it has only its host in a variable.
+fn check_url_is_read(env: &Map, main: &str, source: &DatabaseUrl) -> Result<(), ApiError> {
+    let naming = Vec::from_iter(env.iter().filter(|(name, value)| names_server(name, value, source)));
+    let has_url = env.contains_key(main) || naming.iter().any(|(_, value)| DatabaseUrl::parse(value).is_ok());
+    if naming.is_empty() || has_url {
+        return Ok(());
+    }
+    let names = Vec::from_iter(naming.iter().map(|(name, _)| name.as_str())).join(", ");
+    let text =
+        format!("the app finds the source by {names}, which a move cannot change, so it would stay on the source");
+    Err(Fault::Conflict.error(text).hint(format!("make the app read {main}, and set that to the source's URL first")))
+}
+
 /// Refuse a move that would give a variable of a restricted user all of the app's permissions.
-pub(crate) fn check_logins(env: &Map, main: &str, source: Option<&DatabaseUrl>) -> Result<(), ApiError> {
+fn check_logins(env: &Map, main: &str, source: Option<&DatabaseUrl>) -> Result<(), ApiError> {
     let names = other_logins(env, main, source);
     if names.is_empty() {
         return Ok(());

@@ -190,10 +190,14 @@ impl Mover {
                 let error = steps::explain(controller, seen, cause);
                 self.commit(controller, seen, |now| Ok(steps::give_up(now, error.clone())))
             }
-            Step::End => self.commit(controller, seen, |now| {
-                let stop = job::stopping(controller, &now)?;
-                Ok(steps::end(controller, now)?.with(stop))
-            }),
+            Step::End => {
+                let backup = steps::back_up(controller, seen);
+                self.commit(controller, seen, |mut now| {
+                    backup.iter().for_each(|note| now.note(note.clone()));
+                    let stop = job::stopping(controller, &now)?;
+                    Ok(steps::end(controller, now)?.with(stop))
+                })
+            }
         }
     }
 

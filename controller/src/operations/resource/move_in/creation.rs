@@ -22,7 +22,7 @@ use crate::records::secrets;
 use crate::records::state::Controller;
 
 /// The only settings that are taken from a job's report.
-const SETTINGS: [&str; 3] = ["sql_mode", "transaction_isolation", "maxmemory_policy"];
+const SETTINGS: [&str; 4] = ["sql_mode", "transaction_isolation", "default_collation_for_utf8mb4", "maxmemory_policy"];
 
 /// The settings that the user gave.
 fn requested(controller: &Controller, seen: &Snapshot) -> Result<NewDatastore, ApiError> {
@@ -77,13 +77,7 @@ pub(super) fn attach(controller: &Controller, mut now: Snapshot, made: &Made) ->
     for note in other_variables(controller, &now, &made.env, &replaced)? {
         now.note(note);
     }
-    let left_behind = left_behind(controller, &now, &made.env, &replaced)?;
-    if !left_behind.is_empty() {
-        now.note(format!(
-            "warning: these variables name the old server, and will not be changed: {}; the app must use the new URL instead",
-            left_behind.join(", ")
-        ));
-    }
+    note_left_behind(controller, &mut now, &made.env)?;
     secrets::seal_resource(controller, &mut resource)?;
     let mut wanted = datastores::view(controller, &made.id)?.wanted;
     for name in SETTINGS {
@@ -116,6 +110,18 @@ fn other_variables(
         is_moved.then(|| format!("{name} leads to the source too, and gets the new URL"))
     };
     Ok(variables(controller, &now.app)?.into_iter().filter_map(note).collect())
+}
+
+/// Record the variables that the move cannot change, and warn of them. `resource` has the variables of the new datastore.
+pub(super) fn note_left_behind(controller: &Controller, now: &mut Snapshot, resource: &Map) -> Result<(), ApiError> {
+    now.progress.left_behind = left_behind(controller, now, resource, &replaced_urls(controller, now)?)?;
+    if !now.progress.left_behind.is_empty() {
+        now.note(format!(
+            "warning: these variables name the old server, and will not be changed: {}; the app must use the new URL instead",
+            now.progress.left_behind.join(", ")
+        ));
+    }
+    Ok(())
 }
 
 /// The variables that would still have the old server's host after the move, unless they are URLs of other databases there.

@@ -12,11 +12,12 @@ use types::rollout::WARMUP_SECS;
 use types::{ApiError, Code, Fault};
 
 use super::super::steps::{broken, delete_new};
-use super::job;
 use super::observe::Snapshot;
+use super::{creation, job};
+use crate::changes::datastores::fork;
 use crate::changes::deployments::{self, held};
 use crate::changes::releases;
-use crate::changes::resources::move_in::{check_logins, variables};
+use crate::changes::resources::move_in::{check_variables, variables};
 use crate::records::change::Change;
 use crate::records::jobs::tasks;
 use crate::records::resources::operation;
@@ -83,7 +84,10 @@ fn record_deployment(now: &mut Snapshot, deployment: &Deployment) {
 
 pub(super) fn stop(controller: &Controller, mut now: Snapshot) -> Result<Change, ApiError> {
     let source = job::source(controller, &now)?.and_then(|url| DatabaseUrl::parse(&url).ok());
-    check_logins(&variables(controller, &now.app)?, &now.moving.variable, source.as_ref())?;
+    check_variables(&variables(controller, &now.app)?, &now.moving.variable, source.as_ref())?;
+    if let Some(resource) = now.resource.clone() {
+        creation::note_left_behind(controller, &mut now, &secrets::open_resource(controller, resource)?.env)?;
+    }
     let (current, env, description) = next_release(controller, &now)?;
     let (id, by) = (now.record.operation.id.clone(), now.record.operation.created_by.clone());
     let (change, release) = releases::with_env(controller, &now.app, current.as_ref(), env, description, &by)?;
@@ -142,6 +146,24 @@ pub(super) fn give_up(mut now: Snapshot, error: ApiError) -> Change {
     let change = turn_back(&mut now);
     now.record.operation.error = Some(ApiError { retryable: false, ..error });
     now.enter(change, Stage::Cleaning)
+}
+
+/// Back up a datastore that the app has switched to, unless its log is archived. Its other backups are from before the final copy.
+///
+/// Returns the note for the user.
+pub(super) fn back_up(controller: &Controller, seen: &Snapshot) -> Option<String> {
+    let view = seen.datastore.as_ref()?;
+    let engine = view.wanted.kind.engine();
+    if seen.observed.switch != Switch::TookEffect || engine.has_log || view.wanted.temporary {
+        return None;
+    }
+    Some(match fork::back_up(controller, view) {
+        Ok(()) => "backed up the new database".to_owned(),
+        Err(error) => format!(
+            "warning: no backup has the moved data yet, so run `slipway {} backups create`: {}",
+            engine.command, error.message
+        ),
+    })
 }
 
 pub(super) fn end(controller: &Controller, mut now: Snapshot) -> Result<Change, ApiError> {
