@@ -182,8 +182,11 @@ fn estimate(cluster: &Cluster, part: &Part, host: &HostId) -> Estimate {
         PartKind::Jobs { is_service: true } if part.hosts.len() == 1 => Estimate::new(Some(part.recovery_s()), Some(0))
             .remedy(format!("scale {name}=2"), RemedyAction::Scale, name, part.memory_bytes),
         PartKind::Jobs { .. } => Estimate::new(Some(part.recovery_s()), Some(0)),
-        PartKind::Files(Stray { what, command, .. }) => Estimate::new(Some(part.recovery_s()), None)
-            .because(format!("it has written {what}, outside any volume"), command.clone()),
+        PartKind::Files(Stray { what, command, then }) => {
+            let advice = if then.is_empty() { String::new() } else { format!("; copy it with this command{then}") };
+            Estimate::new(Some(part.recovery_s()), None)
+                .because(format!("it has written {what}, outside any volume{advice}"), command.clone())
+        }
         PartKind::Volume(copy) => of_volume(cluster, part, *copy),
         PartKind::Datastore(view) => datastore::estimate(cluster, part, view, host),
     }

@@ -422,6 +422,8 @@ fn single_job_with_a_database_outside_any_volume_is_not_promised_its_data() {
     world.blog(1);
     let lost_s = || {
         let report = world.client.call_query(&api::controller::HOST_LOSS, &[], &[("files", "1")], &()).unwrap();
+        let own = world.client.call(&api::controller::APP_HOST_LOSS, &["blog"], &()).unwrap();
+        assert_eq!(own.apps[0].cost, report.apps[0].cost);
         report.apps[0].cost.data_s
     };
     assert_eq!(lost_s(), Some(0));

@@ -819,7 +819,7 @@ endpoints! {
     /// Estimate the downtime and the lost data after the loss of a host, for each app that the caller can read, without previews.
     /// With `files=1`, each job that is advised a second one is first searched for data outside its volumes.
     HOST_LOSS: get "/host-loss" ["files"], Needs::Some(Role::AppRead), () => types::host_loss::HostLossReport, READS;
-    /// The same for one app.
+    /// The same for one app, always with that search.
     APP_HOST_LOSS: get "/apps/:app/host-loss", Needs::App(Role::AppRead), () => types::host_loss::HostLossReport, READS;
     /// List the open conditions of an app, including those of its datastores, tasks, certificates and sinks.
     APP_CONDITIONS: get "/apps/:app/conditions", Needs::App(Role::AppRead), () => Vec<types::condition::Condition>, READS;

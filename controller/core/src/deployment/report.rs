@@ -71,8 +71,8 @@ pub struct Stray {
     pub what: String,
     /// The arguments of the command that keeps it, without the app.
     pub command: String,
-    /// The step after that command, if there is one.
-    then: &'static str,
+    /// The step after that command, starting with a comma, or nothing.
+    pub then: &'static str,
 }
 
 /// Returns the warnings about the data that a job has written outside its volumes, if `release` runs next. `copied` are the paths that new volumes
@@ -115,6 +115,9 @@ pub fn strays(
         let has_code = directory.is_empty() || is_below(home, directory);
         let is_mounted = mounts.iter().any(|mount| is_below(directory, &mount.path));
         let (source, target, then) = match (has_code, is_mounted) {
+            (true, _) if mounts.iter().any(|mount| is_below("/data", &mount.path)) => {
+                (path.as_str(), "/data-old".into(), ", and point the app to one of its volumes")
+            }
             (true, _) => (path.as_str(), "/data".into(), ", and point the app to that directory"),
             (false, true) => (directory, format!("{directory}-old"), ", and move them into the volume"),
             (false, false) => (directory, directory.into(), ""),

@@ -26,7 +26,7 @@ pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller
     service.on(&endpoints::HOST_LOSS, |c, call, ()| of_all(c, call)).on(&endpoints::APP_HOST_LOSS, |c, call, ()| {
         let app = c.app(call.param(0))?.value;
         let standbys = with_siblings(&c.store, &STANDBYS, &app.id)?.into_iter().map(|row| row.value).collect();
-        report(c, &[app], &standbys::statuses(c, standbys)?, false)
+        report(c, &[app], &standbys::statuses(c, standbys)?, true)
     })
 }
 
@@ -85,9 +85,11 @@ fn report(
     let places = Places { reservations: Reservations::new(&hosts, &|_| false), hosts };
     for app in apps {
         let mut parts = parts(controller, app, standbys, &timeouts, &places)?;
-        for part in
-            parts.iter_mut().filter(|part| has_files && matches!(part.kind, PartKind::Jobs { is_service: true }))
-        {
+        for part in &mut parts {
+            let is_reachable = part.hosts.iter().all(|host| present.contains(host));
+            if !has_files || !is_reachable || !matches!(part.kind, PartKind::Jobs { is_service: true }) {
+                continue;
+            }
             match stray_data::of_only_job(controller, app, &part.name)? {
                 Ok(None) => {}
                 Ok(Some(stray)) => part.kind = PartKind::Files(stray),
