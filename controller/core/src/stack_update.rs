@@ -10,7 +10,7 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
-pub use plan::{APPS_MAX, Candidate, checked, is_check_due, plan, postpone, stage, windows_after};
+pub use plan::{APPS_MAX, Candidate, checked, is_check_due, leave_out_layers, plan, postpone, stage, windows_after};
 use types::stack_update::{REBOOT_MS_MAX, StackUpdate, StepKind, StepState, UpdateStep};
 
 const MINUTE_MS: u64 = 60_000;

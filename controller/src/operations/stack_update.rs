@@ -163,7 +163,12 @@ fn plan(controller: &Controller, row: &Row<StackUpdate>) -> Result<Duration, Api
         new.warnings = unknown(&report.check.unknown);
         new.postponed = report.postponed;
         new.steps = report.plan;
-        if new.steps.iter().any(|step| step.kind == StepKind::Layers) {
+        if new.is_scheduled
+            && let Some(why) = outdated::hold(controller, &new)?
+        {
+            core::leave_out_layers(&mut new.steps, &why);
+        }
+        if new.steps.iter().any(|step| step.kind == StepKind::Layers && step.state == StepState::Pending) {
             new.generation = os::clock::wall().unix_millis().max(stack_generation(&controller.store)? + 1);
         }
     }
@@ -210,6 +215,9 @@ fn give_up(controller: &Controller, row: &Row<StackUpdate>, error: &ApiError) ->
 fn finish(controller: &Controller, row: &Row<StackUpdate>, mut new: StackUpdate) -> Result<(), ApiError> {
     if new.postponed > 0 {
         new.warnings.push(outdated::postponement(new.postponed));
+    }
+    if let Some(suspect) = rebase::suspect(controller, &new)? {
+        new.suspect = Some(suspect);
     }
     new.ended_ms = Some(os::clock::wall().unix_millis());
     let summary = new.summary();

@@ -128,6 +128,29 @@ fn update_rolls_back_an_app_that_gets_worse_after_its_rebase() {
     has(&serde_json::to_string(&undo).unwrap(), &["the stack update has rolled back to v"]);
     has(&update.summary().lines.join("\n"), &["Failed: rebase shop", "it was rolled back to v"]);
     assert_eq!((base_of(&world, "shop").0, &cli.json("stack")["generation"]), (digest('a'), &0.into()));
+
+    // A window has no visitors to show the failure again.
+    cli.ok("deployments set watch=0 --app shop");
+    has(&cli.ok("stack"), &["no window installs new layers: shop has done worse"]);
+    let began_ms = update.began_ms - 600_000;
+    let earlier = StackUpdate { began_ms, ended_ms: Some(began_ms), ..update };
+    api::stack_updates::UPDATES.put(&world.store, &[LATEST], &earlier, None).unwrap();
+    cli.ok("stack set window=weekly");
+    open_window(&world);
+    let window = wait_until("the window", LIMIT, || ended(&world).filter(|update| update.is_scheduled));
+    has(&window.summary().lines.join("\n"), &["Left out: rebase shop: shop has done worse"]);
+    assert_eq!((base_of(&world, "shop").0, &cli.json("stack")["generation"]), (digest('a'), &0.into()));
+    has(&cli.ok("stack update --all --yes"), &["Apps updated (1)"]);
+    assert!(!cli.ok("stack").contains("no window installs"));
+}
+
+/// Start the update of a window, as if one of every minute had been set ten minutes ago.
+fn open_window(world: &World) {
+    let mut settings = api::stack_updates::settings(&world.store).unwrap();
+    (settings.window, settings.since_ms) = ("* * * * *".to_owned(), settings.since_ms - 600_000);
+    api::stack_updates::SETTINGS.put(&world.store, &[LATEST], &settings, None).unwrap();
+    world.run_loop(controller::Loop::Stack);
+    world.cli().ok("stack set window=off");
 }
 
 #[test]
@@ -149,12 +172,7 @@ fn window_starts_an_update_that_waits_for_an_upgrade_and_can_be_cancelled() {
     plant_fix(&world, "good");
     api::upgrade::LOCK.put(&world.store, &[LATEST], &crate::host::HOST.parse().unwrap(), None).unwrap();
 
-    // As if a window of every minute had been set ten minutes ago.
-    let mut settings = api::stack_updates::settings(&world.store).unwrap();
-    (settings.window, settings.since_ms) = ("* * * * *".to_owned(), settings.since_ms - 600_000);
-    api::stack_updates::SETTINGS.put(&world.store, &[LATEST], &settings, None).unwrap();
-    world.run_loop(controller::Loop::Stack);
-    cli.ok("stack set window=off");
+    open_window(&world);
     wait_until("its wait", LIMIT, || cli.ok("stack").contains("an upgrade of Slipway has not ended").then_some(()));
     has(&cli.ok("stack update --cancel"), &["was cancelled", "Not done (3)"]);
     assert!(ended(&world).unwrap().is_scheduled);

@@ -316,6 +316,20 @@ pub struct StackUpdate {
     pub is_cancelled: bool,
     /// The reasons why layers may still lack updates after it.
     pub warnings: Vec<String>,
+    /// The last app that this or an earlier update has rolled back for its verdict.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suspect: Option<Suspect>,
+}
+
+/// An app that has done worse on new layers. A window may have no requests to show that again, so none installs layers while the
+/// app has these artifacts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "StackUpdateSuspect")]
+pub struct Suspect {
+    /// The app.
+    pub app: AppId,
+    /// The artifacts that it was rolled back to.
+    pub artifacts: Vec<crate::ArtifactId>,
 }
 
 /// The message at the end of an update.

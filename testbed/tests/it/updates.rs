@@ -182,6 +182,16 @@ fn cluster_broken_layer_stops_at_the_first_app_and_a_single_copy_waits_for_conse
     host.purge();
 }
 
+/// Check that the database behind a page of the shop has every write that was acknowledged.
+fn assert_kept(host: &Cluster, path: &str, writes: &[String], visits_per_page: usize) {
+    let stored = page(host, "shop", &format!("{path}/all"));
+    let stored = BTreeSet::from_iter(stored.split(' '));
+    let acknowledged = Vec::from_iter(writes.iter().filter_map(|line| line.strip_prefix(&path[1..])).map(str::trim));
+    let lost = acknowledged.iter().filter(|id| !stored.contains(*id)).count();
+    say(&format!("{path}: {lost} of {} acknowledged writes are lost", acknowledged.len()));
+    assert!(lost == 0 && acknowledged.len() >= visits_per_page - 1 && stored.contains("fixed"));
+}
+
 /// `SLIPWAY_TEST_APPS` sets the number of apps.
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
@@ -218,13 +228,14 @@ fn cluster_window_patches_apps_and_databases_and_reboots_every_host_under_load()
     let condition = wait_until("the condition", 2 * PATIENCE, names);
     say(&format!("after {} s: {}", (os::clock::wall().unix_millis() - planted_ms) / 1_000, condition.evidence));
 
-    let sql = |statement: &str| host.slipway(&["pg", "psql", "--app", "shop", "--", "-c", statement]).ok();
-    sql("create unlogged table cache ()");
-    has(&run(host, "stack update --all --dry-run").ok(), &["whose unlogged tables are emptied"]);
-    sql("drop table cache");
-
     let _ = run(host, "stack set check=6h window=weekly").ok();
     hosts.hosts.iter().for_each(Cluster::require_reboot);
+    let sql = |statement: &str| host.slipway(&["pg", "psql", "--app", "shop", "--", "-c", statement]).ok();
+    sql("create unlogged table cache ()");
+    let plan = run(host, "stack update --all --dry-run").ok();
+    assert_eq!(plan.matches("whose unlogged tables are emptied").count(), 2, "for its update and one reboot: {plan}");
+    sql("drop table cache");
+
     let is_quiet = || {
         host.controller()
             .call(&endpoints::CONDITIONS, &[], &())
@@ -278,15 +289,7 @@ fn cluster_window_patches_apps_and_databases_and_reboots_every_host_under_load()
     assert!(failed.is_empty(), "{failed:#?}\n{}", host.slipway(&["log", "--app", "shop", "--lines", "40"]));
 
     let _ = run(host, "domain set slipway.localhost");
-    for path in &PAGES[1..] {
-        let stored = page(host, "shop", &format!("{path}/all"));
-        let stored = BTreeSet::from_iter(stored.split(' '));
-        let acknowledged =
-            Vec::from_iter(writes.iter().filter_map(|line| line.strip_prefix(&path[1..])).map(str::trim));
-        let lost = acknowledged.iter().filter(|id| !stored.contains(*id)).count();
-        say(&format!("{path}: {lost} of {} acknowledged writes are lost", acknowledged.len()));
-        assert!(lost == 0 && acknowledged.len() >= visits_per_page - 1 && stored.contains("fixed"));
-    }
+    PAGES[1..].iter().for_each(|path| assert_kept(host, path, &writes, visits_per_page));
     let log = host.slipway(&["log", "--app", "shop", "--lines", "10000"]).ok();
     say(&format!("the app has repeated {} attempts", log.matches("retry ").count()));
     others.iter().for_each(|name| assert_eq!(page(host, name, "/"), "fixed"));

@@ -85,6 +85,8 @@ pub(super) fn print(report: &UpdateReport) {
     if !report.plan.is_empty() {
         term::out("");
         print_plan(report);
+    }
+    if report.plan.iter().any(|step| step.state != StepState::LeftOut) {
         term::note("`slipway stack update --all` carries out this plan");
     }
 }
@@ -143,6 +145,10 @@ pub(super) fn set(context: &Context, controller: &Client, settings: &[String]) -
     }
     let report = controller.call(&endpoints::STACK_UPDATES, &[], &())?;
     print_settings(&report);
+    if change.check_s.is_some() {
+        let every = |ms| format!("every {}", term::duration(std::time::Duration::from_millis(ms)));
+        line("Check", &stored.check_interval_ms().map_or_else(|| "only in an update".to_owned(), every));
+    }
     if !stored.window.is_empty() && !stored.allows_downtime {
         term::note(
             "a window leaves out what it would interrupt: a database with one member, a host with a volume, and the only host; \

@@ -101,6 +101,15 @@ pub fn plan(mut candidates: Vec<Candidate>, for_builds: Option<String>, allows_d
     steps
 }
 
+/// Leave out the steps that build or install new layers.
+pub fn leave_out_layers(steps: &mut [UpdateStep], why: &str) {
+    for step in steps.iter_mut().filter(|step| step.state == StepState::Pending) {
+        if step.has_new_layers || matches!(step.kind, StepKind::Layers | StepKind::Builds) {
+            (step.state, step.detail) = (StepState::LeftOut, why.to_string());
+        }
+    }
+}
+
 /// The result of a check, from the hosts' answers for the layers in `asked`, and the reasons why some hosts gave none. A layer
 /// without an answer keeps its earlier result. Only those in `used` make the result unknown.
 #[must_use]

@@ -14,11 +14,12 @@ use stdx::IntoTree as _;
 use types::app::{App, Artifact};
 use types::stack::{META_RUNTIMES, Runtime};
 use types::stack_update::{
-    CodeAge, OutdatedLayer, StackCheck, Stage, StepKind, StepState, UpdateReport, UpdateStep, listed,
+    CodeAge, OutdatedLayer, StackCheck, StackUpdate, Stage, StepKind, StepState, UpdateReport, UpdateStep, listed,
 };
 use types::{ApiError, AppId, Digest};
 
 use super::{layer_names, readiness, settings};
+use crate::records::lookup::find_app_by_id;
 use crate::records::state::Controller;
 
 /// The artifacts of an app's current release.
@@ -129,18 +130,30 @@ pub(crate) fn report(controller: &Controller, allows_downtime: bool) -> Result<U
                 .to_owned(),
         );
     }
+    let latest = stack_updates::latest(store)?;
+    if let Some(latest) = &latest
+        && let Some(why) = hold(controller, latest)?
+    {
+        notes.push(format!("no window installs new layers: {why}"));
+    }
     code.sort_by(|one, other| one.app_name.cmp(&other.app_name));
     let next_window_ms = settings::next_window(store, &settings)?;
-    Ok(UpdateReport {
-        settings,
-        next_window_ms,
-        check,
-        plan,
-        postponed,
-        notes,
-        code,
-        latest: stack_updates::latest(store)?,
-    })
+    Ok(UpdateReport { settings, next_window_ms, check, plan, postponed, notes, code, latest })
+}
+
+/// The reason why a window installs no layers, while the app that an update has rolled back still has the same build.
+pub(crate) fn hold(controller: &Controller, latest: &StackUpdate) -> Result<Option<String>, ApiError> {
+    let Some(suspect) = &latest.suspect else { return Ok(None) };
+    let Some(app) = find_app_by_id(&controller.store, &suspect.app)?.map(|row| row.value) else { return Ok(None) };
+    let Some(release) = &app.release else { return Ok(None) };
+    if controller.release(release.as_str())?.value.artifacts != suspect.artifacts {
+        return Ok(None);
+    }
+    Ok(Some(format!(
+        "{} has done worse on new layers, and a window may have no requests to show that again; \
+         push a fix to it, or run `slipway stack update --all` while it has visitors",
+        app.name
+    )))
 }
 
 pub(crate) fn postponement(apps: usize) -> String {

@@ -76,7 +76,7 @@ fn of_datastore(controller: &Controller, view: &View) -> Progress {
     if !view.is_settled() {
         return Progress::Busy("not all of its members are ready".to_owned());
     }
-    if usize::from(view.wanted.members) <= MEMBERS_MIN {
+    if !view.has_spare_member() {
         return Progress::Ready { interrupts: Some("the database, which has no member to spare".to_owned()) };
     }
     match has_unlogged_tables(controller, view) {
@@ -134,8 +134,8 @@ fn loss_of_files(controller: &Controller, app: &App, kind: &ProcessType) -> Resu
         Ok(None) => None,
         Ok(Some(stray)) => Some(Progress::Impossible(format!(
             "{name}/{kind} has written {}, outside any volume, and a new job would start without it; \
-             `slipway {} --app {name}` keeps it",
-            stray.what, stray.command
+             to keep it, run `slipway {} --app {name}`{}",
+            stray.what, stray.command, stray.then
         ))),
         Err(_) => Some(Progress::Busy(format!("the host of {name}/{kind} does not say which files it has written"))),
     })
@@ -175,7 +175,7 @@ pub(crate) fn of_host(controller: &Controller, status: &HostStatus) -> Result<Pr
     for (id, kinds) in apps {
         let Some(app) = find_app_by_id(&controller.store, &id)?.map(|row| row.value) else { continue };
         if let Some(view) = api::datastore::view(&controller.store, id.as_str())?
-            && usize::from(view.wanted.members) > MEMBERS_MIN
+            && view.has_spare_member()
             && let Some(slot) = view.serving().and_then(|primary| view.wanted.seats.get(&primary.report.id.seat))
             && slot.host == *host
         {

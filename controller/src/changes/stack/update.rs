@@ -48,6 +48,7 @@ pub(crate) fn start(controller: &Controller, caller: &Caller, new: &NewStackUpda
             created_by: caller.principal.name.clone(),
             allows_downtime: new.allows_downtime || stack_updates::settings(&controller.store)?.allows_downtime,
             began_ms: os::clock::wall().unix_millis(),
+            suspect: row.as_ref().and_then(|row| row.value.suspect.clone()),
             ..StackUpdate::default()
         };
         Ok((put(Change::new(), row.as_ref(), &update), update))
@@ -71,6 +72,7 @@ pub(crate) fn start_if_due(controller: &Controller) -> Result<(), ApiError> {
             is_scheduled: true,
             allows_downtime: settings.allows_downtime,
             began_ms: now_ms,
+            suspect: row.as_ref().and_then(|row| row.value.suspect.clone()),
             ..StackUpdate::default()
         };
         Ok((put(Change::new(), row.as_ref(), &update), ()))

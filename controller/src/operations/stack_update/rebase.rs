@@ -7,7 +7,7 @@ use controller_core::stack_update::Progress;
 use types::app::{App, Artifact, ArtifactKind, Deployment, DeploymentStatus, Release};
 use types::rollout::RolloutChange;
 use types::stack::{Distribution, META_REBASED_FROM, META_REBASES};
-use types::stack_update::{StackUpdate, StepKind, StepState, UpdateStep};
+use types::stack_update::{StackUpdate, StepKind, StepState, Suspect, UpdateStep};
 use types::verdict::Outcome;
 use types::{ApiError, AppId, Code, DeploymentId, ReleaseId};
 
@@ -73,6 +73,23 @@ pub(super) fn verdicts(
         }
     }
     Ok(found)
+}
+
+/// The first app whose new layers have got a bad verdict in this update.
+pub(super) fn suspect(controller: &Controller, update: &StackUpdate) -> Result<Option<Suspect>, ApiError> {
+    for (index, step) in update.steps.iter().enumerate() {
+        if step.kind != StepKind::App || !step.has_new_layers || step.state != StepState::Failed {
+            continue;
+        }
+        let Some(deployed) = deployment(controller, update, index, "deploy")? else { continue };
+        if deployed.progress.verdict.is_some_and(|verdict| verdict.outcome >= Outcome::Worse)
+            && let Some(old) = &deployed.old_release
+            && let Ok(old) = controller.release(old.as_str())
+        {
+            return Ok(Some(Suspect { app: deployed.app, artifacts: old.value.artifacts }));
+        }
+    }
+    Ok(None)
 }
 
 pub(super) fn progress(controller: &Controller, update: &StackUpdate, index: usize) -> Result<Progress, ApiError> {

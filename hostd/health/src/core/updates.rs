@@ -43,8 +43,8 @@ fn awaits_window(updates: &Updates, since_ms: u64, now_ms: u64) -> bool {
     !updates.settings.window.is_empty() && !has_had_chance && waited_ms < WINDOW_WAIT_MS_MAX
 }
 
-/// A condition that a stack update ends.
-fn pending(found: Found, updates: &Updates) -> Found {
+/// A condition that a stack update ends. `needs_consent` means that it is known to leave a part of that out for its downtime.
+fn pending(found: Found, updates: &Updates, needs_consent: bool) -> Found {
     let window = &updates.settings.window;
     let next = match &updates.latest {
         Some(update) if update.ended_ms.is_none() => "an update is running, which `slipway stack` shows".to_owned(),
@@ -52,9 +52,14 @@ fn pending(found: Found, updates: &Updates) -> Found {
             "`slipway stack update --all` applies this, and `slipway stack set window=weekly` does so every week"
                 .to_owned()
         }
-        _ if found.condition.severity == Info => {
-            format!("the next window ({window}) applies this; `slipway stack update --all` does so now")
+        _ if needs_consent => {
+            "the window leaves out what has a single copy; `slipway stack set downtime=allow` changes that, \
+                               and `slipway stack update --all --allow-downtime` applies this now"
+                .to_owned()
         }
+        _ if found.condition.severity == Info => format!(
+            "`slipway stack` shows what the next window ({window}) applies and leaves out; `slipway stack update --all` does that now"
+        ),
         _ => "`slipway stack` says why the window has not applied this; `slipway stack update --all` tries now"
             .to_owned(),
     };
@@ -99,9 +104,13 @@ fn layers(seen: &Observation, objects: &Objects, report: &mut Report) {
     if !names.is_empty() {
         evidence.push_str(&format!("; without them run {}", listed(&names)));
     }
-    let severity = if is_security && !awaits_window(updates, since_ms, seen.now_ms) { Warning } else { Info };
+    let is_single =
+        |id: &AppId| objects.datastores.iter().any(|view| view.wanted.app == *id && !view.has_spare_member());
+    let needs_consent = !updates.settings.allows_downtime && affected.iter().any(|(id, _)| is_single(id));
+    let is_left_to_window = !needs_consent && awaits_window(updates, since_ms, seen.now_ms);
+    let severity = if is_security && !is_left_to_window { Warning } else { Info };
     let found = Found::new(LAYERS.to_owned(), Fault::UpdatesPending, cluster_subject(), severity, &evidence);
-    report.add(pending(found, updates).since(since_ms));
+    report.add(pending(found, updates, needs_consent).since(since_ms));
     if severity == Info {
         return;
     }
@@ -111,7 +120,8 @@ fn layers(seen: &Observation, objects: &Objects, report: &mut Report) {
         let subject = objects.subject(kind, app.name.to_string(), Some(id));
         let evidence = format!("{} runs without security updates for {}", name(objects, app), listed(&own(app)));
         let found = Found::new(format!("updates/layers/{id}"), Fault::UpdatesPending, subject, Warning, &evidence);
-        let mut found = found.next("a cluster-admin applies them with `slipway stack update --all`".to_owned());
+        let consent = if needs_consent && is_single(id) { " --allow-downtime" } else { "" };
+        let mut found = found.next(format!("a cluster-admin applies them with `slipway stack update --all{consent}`"));
         found.condition.cause = Some(LAYERS.to_owned());
         report.add(found.since(since_ms).effect_if(true));
     }
@@ -141,13 +151,14 @@ fn binary(seen: &Observation, objects: &Objects, report: &mut Report) {
     if !names.is_empty() {
         let evidence = format!("a Slipway binary that has been replaced still runs {}", listed(&names));
         let found = Found::new(BINARY.to_owned(), Fault::UpdatesPending, cluster_subject(), Info, &evidence);
-        report.add(pending(found, &objects.updates));
+        report.add(pending(found, &objects.updates, false));
     } else if seen.has_absent_host() {
         report.skip(BINARY);
     }
 }
 
 fn reboots(seen: &Observation, updates: &Updates, report: &mut Report) {
+    let has_no_spare_host = seen.cluster.hosts.len() == 1;
     for host in &seen.cluster.hosts {
         let id = format!("updates/reboot/{}", host.id);
         let Some(status) = &host.status else {
@@ -155,13 +166,15 @@ fn reboots(seen: &Observation, updates: &Updates, report: &mut Report) {
             continue;
         };
         let Some(need) = &status.reboot else { continue };
-        let is_left_to_window = need.is_possible && awaits_window(updates, need.since_ms, seen.now_ms);
+        let needs_consent = !updates.settings.allows_downtime && has_no_spare_host;
+        let is_left_to_window =
+            need.is_possible && !needs_consent && awaits_window(updates, need.since_ms, seen.now_ms);
         let severity: Severity = if is_left_to_window { Info } else { Warning };
         let evidence = format!("{} needs a reboot: {}", host.id, need.reason);
         let found = Found::new(id, Fault::RebootNeeded, unowned("host", host.id.as_str()), severity, &evidence);
         let found = found.since(need.since_ms);
         if need.is_possible {
-            report.add(pending(found, updates));
+            report.add(pending(found, updates, needs_consent));
         } else {
             report.add(
                 found.next(format!("run `slipway host stop --drain` on {}, reboot it, and start it again", host.id)),

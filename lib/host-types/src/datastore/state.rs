@@ -347,6 +347,12 @@ impl View {
         self.serving().is_some() && (state.primary == report.id || follows)
     }
 
+    /// Whether it stays writable while one member restarts.
+    #[must_use]
+    pub fn has_spare_member(&self) -> bool {
+        self.wanted.members > 2
+    }
+
     /// Whether the datastore has reached its desired state.
     #[must_use]
     pub fn is_settled(&self) -> bool {

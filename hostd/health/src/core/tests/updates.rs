@@ -116,3 +116,21 @@ fn host_that_an_update_reboots_alerts_only_if_it_stays_away() {
     };
     assert_eq!((away(2), away(21)), (vec![], vec![Fault::HostAbsent]));
 }
+
+#[test]
+fn window_without_consent_to_downtime_hides_no_warning_about_a_single_copy() {
+    let conditions = |allows_downtime: bool| {
+        let mut seen = healthy();
+        outdate(&mut seen, "run", Some(true), None);
+        objects(&mut seen).apps.get_mut(&id(DATABASE)).unwrap().outdated_layers.push(id(&"1".repeat(64)));
+        seen.cluster.hosts.truncate(1);
+        need_reboot(&mut seen);
+        set_window(&mut seen);
+        objects(&mut seen).updates.settings.allows_downtime = allows_downtime;
+        let all = check(&seen).found.into_iter().map(|found| found.condition);
+        let own = all.filter(|one| one.id.starts_with("updates/") && one.cause.is_none());
+        Vec::from_iter(own.map(|one| (one.severity, one.next.contains("downtime=allow"))))
+    };
+    assert_eq!(conditions(false), [(Warning, true); 2]);
+    assert_eq!(conditions(true), [(Info, false); 2]);
+}
