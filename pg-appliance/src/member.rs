@@ -214,6 +214,7 @@ pub fn run<A: Appliance>(options: Options, shutdown: &Shutdown) -> Result<()> {
                         backup_ms,
                         applies_settings: true,
                         can_replicate: true,
+                        applies_locale: true,
                         ..*report
                     });
                 }),

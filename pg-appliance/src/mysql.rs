@@ -114,8 +114,10 @@ impl Mysql {
         variables.push(("transaction_read_only", u8::from(leads && self.site.is_full()).to_string()));
         variables.extend(is_writable.then(|| ("read_only", "0".to_owned())));
         let statement = conf::statement(&variables);
-        let desired = format!("{statement} {:?}", rpc::tls::written(&self.site.certificate()));
+        let zone = view.wanted.settings.get("time_zone");
+        let desired = format!("{statement} {zone:?} {:?}", rpc::tls::written(&self.site.certificate()));
         if self.applied != desired {
+            self.server.query(&conf::time_zone(&view.wanted.settings))?;
             self.server.query(&statement)?;
             self.server.query("flush local ssl")?;
             self.applied = desired;
@@ -202,6 +204,7 @@ impl Appliance for Mysql {
 
     fn configure(&mut self, view: &View) -> Result<()> {
         let variables = conf::variables(self.site.options.memory_bytes, &view.wanted.settings);
+        site::write(&conf::init_file(&self.site), &format!("{};\n", conf::time_zone(&view.wanted.settings)))?;
         site::write(&self.server.conf_file(), &conf::file(&self.site, &temp_dir(&self.site)?, &variables))?;
         if matches!(self.role, Role::Single | Role::Primary(_)) && self.server.replicates != self.wants_replication() {
             log::info!(members = view.wanted.members; "restarting the server for another number of members");

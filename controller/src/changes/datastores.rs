@@ -60,6 +60,22 @@ pub(crate) fn undo_resize(
     Ok(datastores::want(change, &wanted))
 }
 
+/// Change a setting. The core has no list of time zones.
+pub(crate) fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(), ApiError> {
+    if wanted.kind != Kind::Mysql || name.replace('-', "_") != "time_zone" || value.is_empty() {
+        return controller_core::datastore::set(wanted, name, value);
+    }
+    let is_supported = |zone: &String| match zone.split_at(1) {
+        ("+", time) => time <= "13:00",
+        ("-", time) => time < "13:00",
+        _ => true,
+    };
+    let zone = calendar::zone::canonical(value).filter(is_supported).ok_or_else(|| {
+        ApiError::invalid(name, "must be a time zone such as Europe/Berlin, or an offset from -12:59 to +13:00")
+    })?;
+    controller_core::datastore::set(wanted, name, &zone)
+}
+
 /// A moment that has been, or `now`, in milliseconds since 1970.
 pub(crate) fn moment(field: &str, text: &str) -> Result<u64, ApiError> {
     if text == "now" {

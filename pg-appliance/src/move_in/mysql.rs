@@ -1,6 +1,7 @@
 //! Copies a database of MySQL or MariaDB with `mariadb-dump`, and compares the tables.
 
 mod grants;
+mod zone;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,12 +13,9 @@ use os::file::Durability;
 use types::app::Map;
 use types::units::format_size;
 
+use self::zone::{FIRST_SAMPLE_S, SAMPLE_STEP_S, SAMPLES};
 use super::program::{Program, as_unreachable, bash};
 use super::{Context, Pass, Result, TaskError, counted, differs, listed, mailbox, note_equal, note_other_clients};
-
-/// The offsets of the server's time zone from UTC, in January and in July.
-const OFFSETS: &str = "select timestampdiff(minute, '2020-01-01', from_unixtime(1577836800)), \
-                       timestampdiff(minute, '2020-07-01', from_unixtime(1593561600))";
 
 const OF_DATABASE: &str = "where table_schema = database()";
 
@@ -140,12 +138,41 @@ pub(super) fn check(context: &Context) -> Result<Facts> {
              if there are some, cancel the move, and give --from the URL of a user who has that"
         ));
     }
-    if source.rows(OFFSETS)?.concat() != ["0", "0"] {
-        let text = "warning: the source's time zone is not UTC, and the new server's is; \
-                    NOW() and TIMESTAMP columns then read differently, unless the app sets time_zone for its sessions";
-        context.report.note(text.to_owned());
-    }
+    settings.extend(time_zone(context, &source)?.map(|zone| ("time_zone".to_owned(), zone)));
     Ok(Facts { bytes, settings, ..Facts::default() })
+}
+
+/// The source's time zone, unless it is UTC. Most servers use that of their system, and know only its abbreviation.
+fn time_zone(context: &Context, source: &Server) -> Result<Option<String>> {
+    let digit = format!("(select 0 n{})", String::from_iter((1..10).map(|digit| format!(" union all select {digit}"))));
+    let offsets = source.rows(&format!(
+        "select timestampdiff(second, '1970-01-01', from_unixtime(at)) - at from (\
+           select {FIRST_SAMPLE_S} + {SAMPLE_STEP_S} * (a.n * 1000 + b.n * 100 + c.n * 10 + d.n) at \
+           from {digit} a, {digit} b, {digit} c, {digit} d order by 1 limit {SAMPLES}) times order by at"
+    ))?;
+    let offsets = Vec::from_iter(offsets.concat().iter().map_while(|offset| offset.parse().ok()));
+    let now_s = (os::clock::wall().unix_millis() / 1_000).cast_signed();
+    let mut zones = source.rows("select @@time_zone")?.concat();
+    zones.extend(zone::installed());
+    let Some(zone) = zone::of_clock(&offsets, &zones, now_s) else {
+        let text = "warning: left out: the time zone, whose rules are unknown; choose one with `slipway mysql set time_zone=ZONE`";
+        context.report.note(text.to_owned());
+        return Ok(None);
+    };
+    if zone == "+00:00" {
+        return Ok(None);
+    }
+    context.report.note(format!("the source's clock has the rules of the time zone {zone}"));
+    let events =
+        "select event_name from information_schema.events where event_schema = database() and time_zone = 'SYSTEM'";
+    let events = source.rows(events)?.concat();
+    if !events.is_empty() {
+        context.report.note(format!(
+            "warning: the events {} use the zone of their system, which is UTC here; create them again after the move",
+            listed(&events)
+        ));
+    }
+    Ok(Some(zone))
 }
 
 /// Create the database anew, with the character set of the source.

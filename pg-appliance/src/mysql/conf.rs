@@ -1,6 +1,6 @@
 //! The settings of a member's server, derived from its memory and the datastore's spec.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use types::app::Map;
 
@@ -124,6 +124,17 @@ pub(super) fn statement(variables: &[(&str, String)]) -> String {
     format!("set global {}", Vec::from_iter(variables.iter().map(assignment)).join(", "))
 }
 
+/// The statement that sets the time zone. As an option, a zone that its tables lack would keep the server from starting.
+pub(super) fn time_zone(chosen: &Map) -> String {
+    let zone = chosen.get("time_zone").map_or("SYSTEM", String::as_str);
+    format!("set global time_zone = if(convert_tz('2020-01-01', '+00:00', '{zone}') is null, 'SYSTEM', '{zone}')")
+}
+
+/// The file of statements that the server runs before it accepts a session.
+pub(super) fn init_file(site: &Site) -> PathBuf {
+    site.options.memory.join("init.sql")
+}
+
 /// The option file.
 pub(super) fn file(site: &Site, temp_dir: &Path, variables: &[(&str, String)]) -> String {
     let memory_bytes = site.options.memory_bytes;
@@ -133,6 +144,7 @@ pub(super) fn file(site: &Site, temp_dir: &Path, variables: &[(&str, String)]) -
         ("tmpdir", path(temp_dir)),
         ("secure_file_priv", path(temp_dir)),
         ("socket", path(&super::socket(site))),
+        ("init_file", path(&init_file(site))),
         ("pid_file", path(&site.options.memory.join("mysql.pid"))),
         ("ssl_cert", path(&site.certificate())),
         ("ssl_key", path(&site.certificate())),

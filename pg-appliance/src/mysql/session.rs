@@ -24,7 +24,7 @@ const ERR: u8 = 0xff;
 
 /// Overrides the tenant's settings. Lock waits end before [`WATCHDOG`] does, and no statement waits for a standby.
 const OWN_SETTINGS: &str = "set sql_mode = '', max_statement_time = 0, wait_timeout = 86400, lock_wait_timeout = 5, \
-                            transaction_read_only = 0, sql_log_bin = 0";
+                            transaction_read_only = 0, sql_log_bin = 0, time_zone = 'SYSTEM'";
 
 /// A session of the administrator.
 #[derive(Debug)]

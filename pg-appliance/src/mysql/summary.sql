@@ -6,6 +6,7 @@ select 'version' as name, concat('MariaDB ', substring_index(version(), '-', 1))
 union all select 'size', concat(ceil(ifnull(sum(data_length + index_length), 0) / 1048576), ' MB') from own
 union all select 'connections', concat(count(*), ' of ', @@global.max_user_connections)
   from information_schema.processlist where user regexp '^u[0-9]+$'
+union all select 'time zone', @@global.time_zone from dual where @@global.time_zone <> 'SYSTEM'
 union all select 'warning', concat(
     'a crash can lose writes to tables that are not InnoDB, such as ', min(concat(table_schema, '.', table_name)),
     ' (', count(*), ' in all); ALTER TABLE ... ENGINE=InnoDB converts one')

@@ -291,7 +291,7 @@ fn cluster_mysql_and_redis_are_rehearsed_and_switched() {
                 "console",
                 "--",
                 "-Ne",
-                "checksum table `a b`, `c.d`; select * from few; select collation(max(name)) from prices",
+                "checksum table `a b`, `c.d`; select * from few; select collation(max(name)), from_unixtime(1593561600) from prices",
             ],
         ),
         (
@@ -305,7 +305,11 @@ fn cluster_mysql_and_redis_are_rehearsed_and_switched() {
         let on = |app: &str, words: &[&str]| host.slipway(&[&["--app", app, engine], words].concat()).ok();
         let _ = host.slipway(&["--app", "old", "resource", "add", engine]).ok();
         if engine == "mysql" {
-            on("old", &["set", "default_collation_for_utf8mb4=utf8mb4_0900_ai_ci"]);
+            let unknown = host.slipway(&["--app", "old", "mysql", "set", "time_zone=Europe/Bonn"]);
+            has(&unknown.failed(), &["must be a time zone"]);
+            on("old", &["set", "default_collation_for_utf8mb4=utf8mb4_0900_ai_ci", "time_zone=us/eastern"]);
+            on("old", &["restart"]);
+            has(&on("old", &[]), &["time zone          US/Eastern"]);
         }
         on("old", fill);
         let old = host.controller().call(&api::controller::RESOURCES, &["old"], &()).unwrap().remove(0);
@@ -313,7 +317,7 @@ fn cluster_mysql_and_redis_are_rehearsed_and_switched() {
         let _ = host.slipway(&["--app", "blog", "env", "set", &format!("{variable}={}", old.env[variable])]).ok();
         let rehearsed = blog(host, &format!("resource add {engine} --from {variable}"));
         if engine == "mysql" {
-            has(&rehearsed.stderr, &["the history of the system-versioned tables prices"]);
+            has(&rehearsed.stderr, &["the history of the system-versioned tables prices", "zone US/Eastern"]);
             assert!(!rehearsed.stderr.contains("cannot see") && !rehearsed.stderr.contains("another collation"));
         }
         has(&rehearsed.ok(), &["Expect blog to be down for"]);
@@ -345,6 +349,8 @@ fn cluster_mysql_and_redis_are_rehearsed_and_switched() {
             );
             has(&host.slipway(&["--app", "old", "mysql", "dump", "--", "--no-data"]).stderr, &["six digits", "c.d"]);
             on("old", &["console", "--", "-e", "alter table `c.d` modify place double, modify hidden double"]);
+            // A dump has no settings.
+            on("old", &["set", "time_zone="]);
         }
         let _ =
             host.inside("sh", &["-c", &format!("{} --app old {engine} dump >{file}", shell::binary().display())]).ok();

@@ -58,6 +58,10 @@ fn canonical(values: SettingValues, text: &str) -> Result<String, String> {
             Ok(letters.chars().filter(|letter| text.contains(*letter)).collect())
         }
         SettingValues::Letters(letters) => Err(format!("must consist of the letters {letters}")),
+        SettingValues::TimeZone if text.chars().all(|c| c.is_ascii_alphanumeric() || "/_+-:".contains(c)) => {
+            Ok(text.into())
+        }
+        SettingValues::TimeZone => Err("must be a time zone such as Europe/Berlin, or an offset such as +02:00".into()),
     }
 }
 
@@ -104,7 +108,7 @@ mod tests {
             let text: String = (0..=pick(3)).map(|_| pieces[pick(pieces.len())]).collect();
             for setting in Kind::ALL.iter().flat_map(|kind| kind.engine().settings.unwrap_or_default()) {
                 let Ok(value) = canonical(setting.values, &text) else { continue };
-                assert!(value.chars().all(|c| c.is_ascii_alphanumeric() || "_-,$".contains(c)), "{value:?}");
+                assert!(value.chars().all(|c| c.is_ascii_alphanumeric() || "_-,$/+:".contains(c)), "{value:?}");
                 assert_eq!(canonical(setting.values, &value).as_ref(), Ok(&value));
                 accepted += 1;
             }

@@ -101,7 +101,7 @@ pub(crate) fn change(
                     ));
                 }
                 for (name, value) in rest.iter().filter(|(name, _)| !postgres::is_postgis(&view, name)) {
-                    controller_core::datastore::set(&mut wanted, name, value)?;
+                    changes::datastores::set(&mut wanted, name, value)?;
                 }
                 postgres::resize(controller, &mut wanted, settings)?;
                 if !of_jobs.is_empty() || !newer.is_empty() {
@@ -198,12 +198,15 @@ fn check_members(controller: &Controller, view: &View, asked: &DatastoreChange) 
     if starts_replication {
         hosts::need_failover(&controller.store, "replication for this engine")?;
     }
-    let sets_isolation =
-        matches!(asked, DatastoreChange::Set(settings) if settings.contains_key("innodb_snapshot_isolation"));
+    let sets =
+        |name: &str| matches!(asked, DatastoreChange::Set(all) if all.keys().any(|one| one.replace('-', "_") == name));
+    let sets_isolation = sets("innodb_snapshot_isolation");
+    let sets_locale = view.wanted.kind == Kind::Mysql && (sets("time_zone") || sets("default_collation_for_utf8mb4"));
     let grows_mysql = view.wanted.kind == Kind::Mysql && adds_members && view.wanted.members == 1;
     let is_too_old = |report: &Report| {
         (is_new && !report.applies_settings)
             || (starts_replication && !report.can_replicate)
+            || (sets_locale && !report.applies_locale)
             || ((sets_isolation || grows_mysql) && !report.is_measured())
     };
     if view.members.values().any(|member| is_too_old(&member.report)) {

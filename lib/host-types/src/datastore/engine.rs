@@ -61,6 +61,8 @@ pub enum SettingValues {
     AnyOf(&'static [&'static str]),
     /// Any of these letters.
     Letters(&'static str),
+    /// The name of a time zone, or an offset such as `+02:00`.
+    TimeZone,
 }
 
 const fn setting(name: &'static str, values: SettingValues) -> EngineSetting {
@@ -163,6 +165,7 @@ pub(super) const MYSQL: Engine = Engine {
         setting("sql_mode", SettingValues::AnyOf(SQL_MODES)),
         setting("transaction_isolation", SettingValues::OneOf(ISOLATION_LEVELS)),
         setting("default_collation_for_utf8mb4", SettingValues::OneOf(COLLATIONS)),
+        setting("time_zone", SettingValues::TimeZone),
         setting("innodb_snapshot_isolation", SettingValues::Switch),
         setting("event_scheduler", SettingValues::Switch),
         setting("require_tls", SettingValues::Switch),

@@ -211,6 +211,9 @@ pub struct Report {
     /// Whether it can replicate every engine. A member that was started by an older version replicates only PostgreSQL.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub can_replicate: bool,
+    /// Whether it applies MySQL's time zone and default collation. A member that was started by an older version ignores them.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub applies_locale: bool,
     /// The `wanted_revision` whose settings and logins its database and its pool have. A member that was started by an older
     /// version reports none.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -22,7 +22,8 @@ use crate::records::secrets;
 use crate::records::state::Controller;
 
 /// The only settings that are taken from a job's report.
-const SETTINGS: [&str; 4] = ["sql_mode", "transaction_isolation", "default_collation_for_utf8mb4", "maxmemory_policy"];
+const SETTINGS: [&str; 5] =
+    ["sql_mode", "transaction_isolation", "default_collation_for_utf8mb4", "time_zone", "maxmemory_policy"];
 
 /// The settings that the user gave.
 fn requested(controller: &Controller, seen: &Snapshot) -> Result<NewDatastore, ApiError> {
@@ -82,7 +83,7 @@ pub(super) fn attach(controller: &Controller, mut now: Snapshot, made: &Made) ->
     let mut wanted = datastores::view(controller, &made.id)?.wanted;
     for name in SETTINGS {
         let Some(value) = now.moving.facts.settings.get(name).cloned() else { continue };
-        now.note(match controller_core::datastore::set(&mut wanted, name, &value) {
+        now.note(match crate::changes::datastores::set(&mut wanted, name, &value) {
             Ok(()) => format!("the new database has its setting {name}"),
             Err(error) => format!("left out: the setting {name} ({})", error.message),
         });
