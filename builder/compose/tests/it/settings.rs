@@ -73,7 +73,7 @@ const EXCLUDED: [(&str, &str); 11] = [
     (
         "it is an action",
         "Declared AppRename ReleaseChoice NewPlan NewPull WrittenJob NewJob Exec NewDeployment NewSnapshot NewBuild NewVolumeRestore NewPreview \
-         NewPromotion",
+         NewPromotion NewResourceOperation.move_in",
     ),
 ];
 
