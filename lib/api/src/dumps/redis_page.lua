@@ -18,6 +18,19 @@ local function emit_all(command, key, words)
   end
 end
 
+local function emit_hash(key)
+  local words = redis.call('HGETALL', key)
+  emit_all('HSET', key, words)
+  for first = 1, #words, 2000 do
+    local fields = {}
+    for index = first, math.min(first + 1999, #words), 2 do fields[#fields + 1] = words[index] end
+    -- Before Redis 7.4 this is an error, which has no elements.
+    for index, left in ipairs(redis.pcall('HPTTL', key, 'FIELDS', #fields, unpack(fields))) do
+      if left >= 0 then emit('HPEXPIRE', key, left, 'FIELDS', 1, fields[index]) end
+    end
+  end
+end
+
 local function by_name(list)
   local fields = {}
   for index = 1, #list, 2 do fields[list[index]] = list[index + 1] end
@@ -52,7 +65,7 @@ for _, key in ipairs(page[2]) do
   elseif kind == 'set' then
     emit_all('SADD', key, redis.call('SMEMBERS', key))
   elseif kind == 'hash' then
-    emit_all('HSET', key, redis.call('HGETALL', key))
+    emit_hash(key)
   elseif kind == 'zset' then
     local words = redis.call('ZRANGE', key, 0, -1, 'WITHSCORES')
     for index = 1, #words, 2 do words[index], words[index + 1] = words[index + 1], words[index] end
