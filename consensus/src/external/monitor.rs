@@ -75,7 +75,7 @@ fn follow(members: &Members, member: usize, shutdown: &Shutdown) {
             continue;
         };
         if state.failing.insert(member, reason.clone()).is_none() {
-            log::warn!(address:% = remote.addresses(), reason; "a member of etcd is failing");
+            log::warn!(address:% = remote.addresses(), reason:%; "a member of etcd is failing");
         }
         drop(state);
         if !serves {
