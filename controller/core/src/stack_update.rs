@@ -87,7 +87,9 @@ pub enum Action {
 
 /// The reason why a step is left out for lack of consent.
 fn refusal(interrupts: &str) -> String {
-    format!("it would interrupt {interrupts}; `slipway stack set downtime=allow` consents to that")
+    format!(
+        "it would interrupt {interrupts}; --allow-downtime consents to that once, and `slipway stack set downtime=allow` always"
+    )
 }
 
 /// The watched step whose verdict the step at `index` waits for.
@@ -245,7 +247,11 @@ impl Decision<'_> {
         }
         match progress {
             Progress::Ready { interrupts } => match self.objection(interrupts.as_deref()) {
-                Some(objection) => self.enter(StepState::LeftOut, objection),
+                Some(objection) => {
+                    let mut new = self.after(StepState::LeftOut, objection);
+                    new.steps[self.index].interrupts = interrupts;
+                    Action::Record(Box::new(new))
+                }
                 None => {
                     let mut new = self.after(StepState::Running, String::new());
                     new.steps[self.index].interrupts = interrupts;

@@ -102,6 +102,12 @@ pub struct Condition {
 }
 
 impl Condition {
+    /// Whether it only repeats an app's part of a condition of the cluster, so that only the app's destinations need it.
+    #[must_use]
+    pub fn is_share_of_app(&self) -> bool {
+        self.code == Fault::UpdatesPending && self.cause.is_some()
+    }
+
     /// Whether it keeps an upgrade or a stack update from going on. Problems of users' apps do not: a tenant could block every one.
     #[must_use]
     pub fn blocks_upgrades(&self, is_system_app: impl Fn(&AppName) -> bool) -> bool {

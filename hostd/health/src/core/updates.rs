@@ -3,7 +3,7 @@
 use stdx::IntoTree as _;
 use types::condition::Severity::{self, Critical, Info, Warning};
 use types::stack::Layer;
-use types::stack_update::{OutdatedLayer, listed};
+use types::stack_update::{OutdatedLayer, StepState, UpdateStep, listed};
 use types::{AppId, Fault};
 
 use super::observation::{AppState, Objects, Observation, Updates};
@@ -43,15 +43,30 @@ fn awaits_window(updates: &Updates, since_ms: u64, now_ms: u64) -> bool {
     !updates.settings.window.is_empty() && !has_had_chance && waited_ms < WINDOW_WAIT_MS_MAX
 }
 
+/// The step for this app, datastore or host that the latest update has left out.
+fn left_out<'a>(updates: &'a Updates, id: &str) -> Option<&'a UpdateStep> {
+    updates.latest.as_ref()?.steps.iter().find(|step| step.id == id && step.state == StepState::LeftOut)
+}
+
+/// Whether an update is known to leave an object out for its downtime. Only the plan of an update finds all single copies.
+fn lacks_consent(updates: &Updates, id: &str, is_single: bool) -> bool {
+    !updates.settings.allows_downtime
+        && (is_single || left_out(updates, id).is_some_and(|step| step.interrupts.is_some()))
+}
+
 /// A condition that a stack update ends. `needs_consent` means that it is known to leave a part of that out for its downtime.
 fn pending(found: Found, updates: &Updates, needs_consent: bool) -> Found {
     let window = &updates.settings.window;
     let next = match &updates.latest {
         Some(update) if update.ended_ms.is_none() => "an update is running, which `slipway stack` shows".to_owned(),
-        _ if window.is_empty() => {
-            "`slipway stack update --all` applies this, and `slipway stack set window=weekly` does so every week"
+        _ if window.is_empty() && needs_consent => {
+            "`slipway stack update --all --allow-downtime` applies this, and interrupts what has a single copy; \
+             `slipway stack set window=weekly downtime=allow` does so every week"
                 .to_owned()
         }
+        _ if window.is_empty() => "`slipway stack update --all` applies this, or names what it would interrupt; \
+             `slipway stack set window=weekly` does so every week"
+            .to_owned(),
         _ if needs_consent => {
             "the window leaves out what has a single copy; `slipway stack set downtime=allow` changes that, \
                                and `slipway stack update --all --allow-downtime` applies this now"
@@ -106,24 +121,37 @@ fn layers(seen: &Observation, objects: &Objects, report: &mut Report) {
     }
     let is_single =
         |id: &AppId| objects.datastores.iter().any(|view| view.wanted.app == *id && !view.has_spare_member());
-    let needs_consent = !updates.settings.allows_downtime && affected.iter().any(|(id, _)| is_single(id));
+    let needs_consent = affected.iter().any(|(id, _)| lacks_consent(updates, id.as_str(), is_single(id)));
     let is_left_to_window = !needs_consent && awaits_window(updates, since_ms, seen.now_ms);
     let severity = if is_security && !is_left_to_window { Warning } else { Info };
     let found = Found::new(LAYERS.to_owned(), Fault::UpdatesPending, cluster_subject(), severity, &evidence);
     report.add(pending(found, updates, needs_consent).since(since_ms));
-    if severity == Info {
+    if !is_security {
         return;
     }
-    // An app's users cannot read the cluster's condition, which has the alert.
+    // An app's users and its alert destinations do not get the cluster's condition.
     for (id, app) in affected {
+        let condition = format!("{LAYERS}/{id}");
+        if is_left_to_window {
+            // An alert that has fired stays open until the app has the updates.
+            report.skip(condition);
+            continue;
+        }
         let kind = if app.users.is_empty() { "app" } else { "datastore" };
         let subject = objects.subject(kind, app.name.to_string(), Some(id));
         let evidence = format!("{} runs without security updates for {}", name(objects, app), listed(&own(app)));
-        let found = Found::new(format!("updates/layers/{id}"), Fault::UpdatesPending, subject, Warning, &evidence);
-        let consent = if needs_consent && is_single(id) { " --allow-downtime" } else { "" };
-        let mut found = found.next(format!("a cluster-admin applies them with `slipway stack update --all{consent}`"));
+        let next = match left_out(updates, id.as_str()) {
+            _ if lacks_consent(updates, id.as_str(), is_single(id)) => {
+                "a cluster-admin applies them with `slipway stack update --all --allow-downtime`".to_owned()
+            }
+            Some(step) if step.interrupts.is_none() => format!("the last update has left it out: {}", step.detail),
+            _ => "a cluster-admin applies them with `slipway stack update --all`, which asks for --allow-downtime \
+                  if that would interrupt it"
+                .to_owned(),
+        };
+        let mut found = Found::new(condition, Fault::UpdatesPending, subject, Warning, &evidence).next(next);
         found.condition.cause = Some(LAYERS.to_owned());
-        report.add(found.since(since_ms).effect_if(true));
+        report.add(found.since(since_ms));
     }
 }
 
@@ -166,7 +194,7 @@ fn reboots(seen: &Observation, updates: &Updates, report: &mut Report) {
             continue;
         };
         let Some(need) = &status.reboot else { continue };
-        let needs_consent = !updates.settings.allows_downtime && has_no_spare_host;
+        let needs_consent = lacks_consent(updates, host.id.as_str(), has_no_spare_host);
         let is_left_to_window =
             need.is_possible && !needs_consent && awaits_window(updates, need.since_ms, seen.now_ms);
         let severity: Severity = if is_left_to_window { Info } else { Warning };

@@ -103,7 +103,7 @@ fn covers(destination: &DestinationRecord, app: &AppId, preview: Option<&Preview
 fn covers_subject(destination: &DestinationRecord, condition: &Condition) -> bool {
     match &destination.app {
         Some(own) => condition.subject.apps().any(|app| app == own),
-        None => !condition.subject.is_muted,
+        None => !condition.subject.is_muted && !condition.is_share_of_app(),
     }
 }
 

@@ -40,12 +40,12 @@ fn need_reboot(seen: &mut Observation) {
 }
 
 #[test]
-fn security_update_has_one_alert_unless_a_window_has_yet_to_come() {
+fn security_update_alerts_the_cluster_and_the_app_unless_a_window_has_yet_to_come() {
     let both = |seen: &mut Observation| {
         outdate(seen, "run", Some(true), None);
         need_reboot(seen);
     };
-    assert_eq!(alerting(both), [Fault::UpdatesPending, Fault::RebootNeeded]);
+    assert_eq!(alerting(both), [Fault::UpdatesPending, Fault::UpdatesPending, Fault::RebootNeeded]);
     let waiting = severities(|seen| {
         both(seen);
         set_window(seen);
@@ -133,4 +133,35 @@ fn window_without_consent_to_downtime_hides_no_warning_about_a_single_copy() {
     };
     assert_eq!(conditions(false), [(Warning, true); 2]);
     assert_eq!(conditions(true), [(Info, false); 2]);
+}
+
+#[test]
+fn advice_follows_the_reason_why_the_last_update_left_an_app_out() {
+    let advice = |interrupts: Option<&str>| {
+        let mut seen = healthy();
+        outdate(&mut seen, "run", Some(true), None);
+        let (detail, interrupts) = ("it is frozen".to_owned(), interrupts.map(str::to_owned));
+        let step =
+            UpdateStep { id: SHOP.to_owned(), state: StepState::LeftOut, detail, interrupts, ..UpdateStep::default() };
+        objects(&mut seen).updates.latest =
+            Some(StackUpdate { steps: vec![step], ended_ms: Some(1), ..StackUpdate::default() });
+        let found = check(&seen).found.into_iter().map(|found| found.condition);
+        Vec::from_iter(found.map(|one| {
+            (one.is_share_of_app(), one.next.contains("--all --allow-downtime"), one.next.contains("frozen"))
+        }))
+    };
+    assert_eq!(advice(Some("web")), [(false, true, false), (true, true, false)]);
+    assert_eq!(advice(None), [(false, false, false), (true, false, true)]);
+}
+
+#[test]
+fn alert_of_an_app_does_not_resolve_because_an_update_has_begun() {
+    let mut seen = healthy();
+    outdate(&mut seen, "run", Some(true), None);
+    set_window(&mut seen);
+    objects(&mut seen).updates.latest = Some(StackUpdate { began_ms: NOW_MS, ..StackUpdate::default() });
+    let own = format!("updates/layers/{SHOP}");
+    assert!(!check(&seen).has_checked(&own));
+    objects(&mut seen).apps.get_mut(&id(SHOP)).unwrap().outdated_layers.clear();
+    assert!(check(&seen).has_checked(&own));
 }

@@ -46,6 +46,14 @@ fn destination_gets_only_its_scope_and_severity() {
 }
 
 #[test]
+fn missing_updates_of_an_app_reach_only_its_own_destinations() {
+    let mut fired = transition(Change::Fired, "updates/layers/blog", 0);
+    (fired.condition.code, fired.condition.cause) = (types::Fault::UpdatesPending, Some("updates/layers".to_owned()));
+    let destinations = [of_app(), destination(None, "", &json!({"kind": "slack"}))];
+    assert_eq!(destinations.map(|destination| Outbox::default().is_affected(&destination, &fired)), [true, false]);
+}
+
+#[test]
 fn warning_that_becomes_critical_is_sent_again_and_resolves_once() {
     for (min_severity, expected) in [
         ("warning", &["condition.fired", "condition.escalated", "condition.resolved"][..]),
