@@ -8,7 +8,7 @@ use controller_core::deployment;
 use rpc::CallError;
 use types::app::App;
 use types::cell::StrayData;
-use types::{ApiError, Code, JobId, ProcessType};
+use types::{ApiError, Code, HostId, JobId, ProcessType};
 
 use crate::limits::STRAY_DATA_WAIT;
 use crate::records::cluster::hosts;
@@ -53,20 +53,30 @@ fn of_job(controller: &Controller, (kind, job): (&ProcessType, &JobId)) -> Found
     }
 }
 
-/// The first such data of a process type that has one job, or the warning that it is unknown.
-pub(crate) fn of_only_job(
+/// The first such data of a process type's jobs, or of those on one host, or else the warning that it is unknown.
+pub(crate) fn first_of(
     controller: &Controller,
-    app: &App,
-    kind: &str,
+    (app, kind): (&App, &str),
+    host: Option<&HostId>,
 ) -> Result<Result<Option<deployment::Stray>, String>, ApiError> {
-    let jobs = controller.view.jobs(&controller.store, &app.id)?;
-    let job = jobs.iter().find(|job| job.process_type.as_str() == kind && job.state == "up");
-    let Some((job, release)) = job.zip(app.release.as_ref()) else { return Ok(Ok(None)) };
+    let mut jobs = controller.view.jobs(&controller.store, &app.id)?;
+    jobs.retain(|job| job.process_type.as_str() == kind && job.state == "up");
+    jobs.retain(|job| host.is_none() || job.id.host().as_ref() == host);
+    let Some(release) = app.release.as_ref().filter(|_| !jobs.is_empty()) else { return Ok(Ok(None)) };
     let release = controller.release(release.as_str())?.value;
     let artifacts = controller.artifacts(&release)?;
     let image = artifacts.iter().find_map(|artifact| artifact.image.as_ref());
-    let job = (&job.process_type, &job.id);
-    Ok(of_job(controller, job).map(|found| deployment::strays((&release, image), job, &found, &[]).into_iter().next()))
+    let asked = Vec::from_iter(jobs.iter().take(JOBS_MAX).map(|job| (&job.process_type, &job.id)));
+    let first = |(job, found): (&(&ProcessType, &JobId), Found)| {
+        found.map(|found| deployment::strays((&release, image), *job, &found, &[]).into_iter().next()).transpose()
+    };
+    Ok(asked.iter().zip(of_jobs(controller, &asked)).find_map(first).transpose())
+}
+
+/// The warnings for a stop of all of an app's jobs.
+pub(crate) fn before_stopping(controller: &Controller, app: &App) -> Result<Vec<String>, ApiError> {
+    let new_processes = jobs::of_app(controller, app, false)?.into_iter().map(|job| (job.process_type, 0)).collect();
+    before_scaling(controller, app.id.as_str(), &NewScale { new_processes, ..NewScale::default() })
 }
 
 /// The warnings for a change of counts that stops jobs, at once or when they are idle.

@@ -14,7 +14,7 @@ use controller_core::stack_update::{self as core, Action, Progress, Seen};
 use store_client::table::{Row, Table};
 use types::ApiError;
 use types::app::App;
-use types::stack_update::{StackUpdate, StepKind, StepState};
+use types::stack_update::{StackCheck, StackUpdate, StepKind, StepState, listed};
 
 use super::runner::{Open, Operation, Retries, State};
 use crate::changes::stack::{self, check, outdated, update};
@@ -196,8 +196,29 @@ fn end(controller: &Controller, row: &Row<StackUpdate>, mut new: StackUpdate) ->
                 new.warnings.push(format!("a new layer has security updates already: {}", layer.describe()));
             }
         }
+        let names = outdated_again(controller, &new, &check)?;
+        if !names.is_empty() {
+            new.warnings.push(format!(
+                "a push or a rollback during the update has put {} on the earlier layers again; \
+                 `slipway stack update --all` rebases that",
+                listed(&names)
+            ));
+        }
     }
     finish(controller, row, new)
+}
+
+/// The apps that the update has rebased, and that have outdated layers of an earlier generation.
+fn outdated_again(controller: &Controller, update: &StackUpdate, check: &StackCheck) -> Result<Vec<String>, ApiError> {
+    let mut names = Vec::new();
+    for step in update.steps.iter().filter(|step| step.kind == StepKind::App && step.has_new_layers) {
+        let Some(app) = rebase::app_of(controller, step)?.filter(|_| step.state == StepState::Done) else { continue };
+        let layers = outdated::stack_layers(&outdated::artifacts(controller, &app)?);
+        if check.outdated(&layers).any(|layer| layer.found.generation < update.generation) {
+            names.push(step.name.clone());
+        }
+    }
+    Ok(names)
 }
 
 /// End an update that an unexpected error keeps from going on.

@@ -102,17 +102,43 @@ fn update_stops_at_a_broken_layer_and_runs_no_release_command() {
 }
 
 #[test]
-fn update_rolls_back_an_app_that_gets_worse_after_its_rebase() {
+fn update_leaves_out_an_app_whose_jobs_have_data_outside_a_volume() {
     let world = World::new();
-    let cli = world.cli();
-    pushed_app(&world, "shop");
-    cli.ok("deployments set watch=10m --app shop");
+    let (cli, release) = (world.cli(), pushed_app(&world, "shop"));
+    cli.ok("scale web=2 --app shop");
+    world.wait_up("shop", &release, 2);
     plant_fix(&world, "good");
+    std::fs::write(world.dir.path().join(crate::host::STRAY), "").unwrap();
+    has(&cli.ok("stack update --all --yes --allow-downtime"), &["Left out: rebase shop", "/data/notes.db"]);
+    assert_eq!(base_of(&world, "shop").0, digest('a'));
+}
+
+fn start_watched_rebase(world: &World) {
+    pushed_app(world, "shop");
+    world.cli().ok("deployments set watch=10m --app shop");
+    plant_fix(world, "good");
     world.client.call(&endpoints::STACK_UPDATE_START, &[], &Default::default()).unwrap();
     wait_until("the watch", LIMIT, || {
         let update = api::stack_updates::latest(&world.store).unwrap()?;
         update.steps.iter().any(|step| step.state == StepState::Watched).then_some(())
     });
+}
+
+#[test]
+fn update_warns_of_an_app_that_has_returned_to_the_earlier_layers() {
+    let world = World::new();
+    start_watched_rebase(&world);
+    world.cli().ok("rollback --app shop");
+    let summary = wait_until("the end", LIMIT, || ended(&world)).summary();
+    assert_eq!(base_of(&world, "shop").0, digest('a'));
+    has(&summary.lines.join("\n"), &["has put shop on the earlier layers again"]);
+}
+
+#[test]
+fn update_rolls_back_an_app_that_gets_worse_after_its_rebase() {
+    let world = World::new();
+    let cli = world.cli();
+    start_watched_rebase(&world);
     assert_eq!(base_of(&world, "shop").0, digest('5'));
     // Enough for the verdict, and too few for the deployment's own rollback.
     let mut crashed = Vec::new();

@@ -155,5 +155,8 @@ pub(super) fn set(context: &Context, controller: &Client, settings: &[String]) -
              `slipway stack set downtime=allow` consents to that",
         );
     }
+    if change.allows_downtime == Some(true) {
+        term::note("this also lets an update empty the unlogged tables of a PostgreSQL, by its switchover");
+    }
     Ok(())
 }

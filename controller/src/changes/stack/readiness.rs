@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::cell::{CLAIMS, HOSTS, PRESENCE, VOLUMES};
 use api::controller::{HowToDeploy, Tool};
 use api::host::HostStatus;
-use api::objects::{APPS, FORMATIONS};
+use api::objects::{APPS, FORMATIONS, RESOURCES};
 use controller_core::stack_update::Progress;
 use stdx::IntoTree as _;
 use store_client::table::Row;
@@ -15,7 +15,7 @@ use types::datastore::{Kind, View};
 use types::host::{Claim, HostState};
 use types::job::{JobState, Lifecycle};
 use types::stack_update::listed;
-use types::{ApiError, DeploymentId, HostId, ProcessType, VolumeName};
+use types::{ApiError, AppId, DeploymentId, HostId, ProcessType, VolumeName};
 
 use crate::changes::datastores::tool;
 use crate::changes::deployments::{self, DeployRequest, queue};
@@ -101,13 +101,13 @@ fn of_release(controller: &Controller, app: &App, release: Release) -> Result<Pr
     if let Some(kind) = short_of_jobs(controller, app)? {
         return Ok(Progress::Busy(format!("not all jobs of {kind} are up")));
     }
-    let single =
-        Vec::from_iter(counts(controller, app)?.into_iter().filter(|(_, count)| *count == 1).map(|(kind, _)| kind));
-    for kind in &single {
-        if let Some(objection) = loss_of_files(controller, app, kind)? {
+    let counts = counts(controller, app)?;
+    for kind in counts.keys() {
+        if let Some(objection) = loss_of_files(controller, app, kind, None)? {
             return Ok(objection);
         }
     }
+    let single = Vec::from_iter(counts.into_iter().filter(|(_, count)| *count == 1).map(|(kind, _)| kind));
     let copy = Release { id: os::entropy::uuid().parse().expect("a UUID is an id"), ..release };
     let id = DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id");
     let request = DeployRequest { how: &HowToDeploy::default(), by: "", made_from: None, awaits: None, undoes: None };
@@ -127,10 +127,15 @@ fn of_release(controller: &Controller, app: &App, release: Release) -> Result<Pr
     })
 }
 
-/// The objection to replacing the only job of a process type. Consent to downtime is none to the loss of data.
-fn loss_of_files(controller: &Controller, app: &App, kind: &ProcessType) -> Result<Option<Progress>, ApiError> {
+/// The objection to replacing the jobs of a process type, or those on one host. Consent to downtime is none to the loss of data.
+fn loss_of_files(
+    controller: &Controller,
+    app: &App,
+    kind: &ProcessType,
+    host: Option<&HostId>,
+) -> Result<Option<Progress>, ApiError> {
     let name = &app.name;
-    Ok(match stray_data::of_only_job(controller, app, kind.as_str())? {
+    Ok(match stray_data::first_of(controller, (app, kind.as_str()), host)? {
         Ok(None) => None,
         Ok(Some(stray)) => Some(Progress::Impossible(format!(
             "{name}/{kind} has written {}, outside any volume, and a new job would start without it; \
@@ -189,14 +194,20 @@ pub(crate) fn of_host(controller: &Controller, status: &HostStatus) -> Result<Pr
         if app.is_system() || app.datastore().is_some() || app.preview.is_some() {
             continue;
         }
-        let counts = counts(controller, &app)?;
-        for kind in kinds.iter().filter(|kind| counts.get(*kind) == Some(&1)) {
-            if let Some(objection) = loss_of_files(controller, &app, kind)? {
+        for kind in kinds.iter().into_set() {
+            if let Some(objection) = loss_of_files(controller, &app, kind, Some(host))? {
                 return Ok(objection);
             }
         }
     }
     Ok(Progress::Ready { interrupts: (!interrupted.is_empty()).then(|| interrupted.join("; ")) })
+}
+
+/// The words that name the first app of a datastore, if it has one.
+fn of_user(controller: &Controller, datastore: &AppId) -> Result<String, ApiError> {
+    let users = RESOURCES.get(&controller.store, &[datastore.as_str()])?.map(|row| row.value.apps).unwrap_or_default();
+    let user = users.first().map(|id| find_app_by_id(&controller.store, id)).transpose()?.flatten();
+    Ok(user.map(|row| format!(" of {}", row.value.name)).unwrap_or_default())
 }
 
 /// The things that stop while a drained host is down.
@@ -214,7 +225,7 @@ pub(crate) fn single_copies(controller: &Controller, host: &HostId) -> Result<Op
         let spec = &claim.spec;
         match api::datastore::view(&controller.store, spec.app.as_str())? {
             Some(view) if view.wanted.seats.values().filter(|slot| slot.host != *host).count() >= MEMBERS_MIN => {}
-            Some(_) => names.push(format!("the database {}", spec.app_name)),
+            Some(_) => names.push(format!("the database {}{}", spec.app_name, of_user(controller, &spec.app)?)),
             None => names.push(format!("{}/{} with its volume", spec.app_name, spec.process_type)),
         }
     }

@@ -90,7 +90,7 @@ fn report(
             if !has_files || !is_reachable || !matches!(part.kind, PartKind::Jobs { is_service: true }) {
                 continue;
             }
-            match stray_data::of_only_job(controller, app, &part.name)? {
+            match stray_data::first_of(controller, (app, &part.name), None)? {
                 Ok(None) => {}
                 Ok(Some(stray)) => part.kind = PartKind::Files(stray),
                 // Nothing is advised until its host answers.
