@@ -101,6 +101,9 @@ pub(super) fn check(context: &Context) -> Result<Facts> {
         let text = "the new database is MariaDB, which lacks some of MySQL's syntax, such as the operators -> and ->>; \
                     try the app's queries on it before the finish";
         context.report.note(text.to_owned());
+        if !version.starts_with("5.") {
+            refuse_geography(&source)?;
+        }
     }
     // The dump would fail without this privilege, after the new database has been created.
     source.rows("show events").map_err(|error| match error {
@@ -140,6 +143,34 @@ pub(super) fn check(context: &Context) -> Result<Facts> {
     }
     settings.extend(time_zone(context, &source)?.map(|zone| ("time_zone".to_owned(), zone)));
     Ok(Facts { bytes, settings, ..Facts::default() })
+}
+
+/// Refuse the columns that MySQL 8 treats as positions on the earth. Their bytes would be equal in the copy, and mean something else.
+fn refuse_geography(source: &Server) -> Result<()> {
+    let is_geographic =
+        "in (select srs_id from information_schema.st_spatial_reference_systems where definition like 'GEOGCS%')";
+    let columns = source.rows(&format!(
+        "select hex(table_name), hex(column_name), srs_id {is_geographic} from information_schema.st_geometry_columns \
+         join information_schema.tables using (table_schema, table_name) {OF_DATABASE} and table_type <> 'VIEW'"
+    ))?;
+    let mut names = Vec::new();
+    for row in columns {
+        let [table, column, is_declared] = row.as_slice() else { continue };
+        let (table, column) = (from_hex(table), from_hex(column));
+        let values =
+            format!("select 1 from {} where st_srid({}) {is_geographic} limit 1", quoted(&table), quoted(&column));
+        if is_declared == "1" || (is_declared == "NULL" && !source.rows(&values)?.is_empty()) {
+            names.push(format!("{table}.{column}"));
+        }
+    }
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(TaskError::Refused(format!(
+        "the source has geographic coordinates in {}, which the new database, MariaDB, reads with the longitude first and \
+         measures in degrees; adapt the app's spatial queries to that, and give --from a dump",
+        listed(&names)
+    )))
 }
 
 /// The source's time zone, unless it is UTC. Most servers use that of their system, and know only its abbreviation.
@@ -205,10 +236,11 @@ impl Column {
 /// The columns of each table, in their order.
 type Tables = BTreeMap<String, Vec<Column>>;
 
+fn from_hex(hex: &str) -> String {
+    String::from_utf8_lossy(&data_encoding::HEXUPPER.decode(hex.as_bytes()).unwrap_or_default()).into_owned()
+}
+
 fn tables(server: &Server) -> Result<Tables> {
-    let text = |hex: &String| {
-        String::from_utf8_lossy(&data_encoding::HEXUPPER.decode(hex.as_bytes()).unwrap_or_default()).into_owned()
-    };
     let views = server.rows(&format!("select hex(table_name) from information_schema.views {OF_DATABASE}"))?.concat();
     let columns = format!(
         "select hex(table_name), hex(column_name), data_type, replace(collation_name, 'utf8_', 'utf8mb3_') \
@@ -219,8 +251,8 @@ fn tables(server: &Server) -> Result<Tables> {
         if let [table, name, kind, collation] = row.as_slice()
             && !views.contains(table)
         {
-            tables.entry(text(table)).or_default().push(Column {
-                name: text(name),
+            tables.entry(from_hex(table)).or_default().push(Column {
+                name: from_hex(name),
                 kind: kind.clone(),
                 collation: collation.clone(),
             });

@@ -174,12 +174,16 @@ const SCHEMA: &str = "create table accounts (id int primary key, balance int, no
 
 /// The start of a dump of MySQL 8 with replication, made with `--databases`.
 const FOREIGN_DUMP: &str = "-- MySQL dump 10.13
+-- Server version\t8.4.2
 SET @@SESSION.SQL_LOG_BIN= 0;
 SET @@GLOBAL.GTID_PURGED=/*!80000 '+'*/ '3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5,
 4e11fa47-71ca-11e1-9e33-c80aa9429562:1-2';
 CREATE DATABASE /*!32312 IF NOT EXISTS*/ `theirs`;
 USE `theirs`;
-CREATE TABLE moved (a text) COLLATE=utf8mb4_0900_ai_ci;
+CREATE TABLE moved (
+  `place` point /*!80003 SRID 4326 */ DEFAULT NULL,
+  a text
+) COLLATE=utf8mb4_0900_ai_ci;
 /*!50001 CREATE ALGORITHM=UNDEFINED */
 /*!50013 DEFINER=`root`@`localhost` SQL SECURITY DEFINER */
 /*!50001 VIEW `seen` AS select count(*) from moved */;
@@ -229,7 +233,9 @@ fn mysql_dumps_go_in_and_out(mysql: Server<'_>) {
     mysql.ok(&undo_in(&restored));
     assert_eq!(mysql.read("select count(*) from accounts"), "0");
     let foreign = mysql.ok(&format!("db restore --no-backup <<'END'\n{FOREIGN_DUMP}\n-- Dump completed\nEND"));
-    ["theirs is loaded as app", "DEFINER clauses", "replication state"].iter().for_each(|part| has(&foreign, part));
+    ["theirs is loaded as app", "DEFINER clauses", "replication state", "longitude first"]
+        .iter()
+        .for_each(|part| has(&foreign, part));
     assert_eq!(mysql.read("call noop(); select * from seen"), "0");
 }
 

@@ -25,6 +25,10 @@ load() {
     [ -z "$names" ] || echo "the database $names is loaded as app" >&2
     ! grep -aqE "$definer" /tmp/dump.sql || echo "left out: DEFINER clauses; views, triggers, routines and events get the app's user" >&2
     ! grep -aqE "$replication" /tmp/dump.sql || echo 'left out: the replication state of the source' >&2
+    local spatial='^  `[^`]*` (geometry|(multi)?(point|linestring|polygon)|geomcollection)[ ,]'
+    if head -n 8 /tmp/dump.sql | grep -aqE '^-- Server version\s+[89]\.' && grep -aqE "$spatial" /tmp/dump.sql; then
+        echo 'warning: unlike MySQL 8, MariaDB reads geographic coordinates with the longitude first, and measures in degrees' >&2
+    fi
 
     set -o pipefail
     mariadb --defaults-file=/tmp/login.cnf --execute 'create database if not exists app'
