@@ -11,7 +11,7 @@ use types::datastore::Kind;
 use types::move_in::Method;
 use types::{DeploymentId, TaskName};
 
-pub use self::url::{DatabaseUrl, names_server, other_logins, with_resource};
+pub use self::url::{DatabaseUrl, names_server, other_logins, second_addresses, with_resource};
 use crate::keyring::Confidential;
 
 /// The job's process type.

@@ -61,6 +61,14 @@ fn cluster_postgres_is_followed_and_switched_under_load_by_the_guide() {
     let (host, source) = (&host(), &Source::start(setting("SLIPWAY_TEST_MEGABYTES", 20)));
     deploy_app(host, source);
     let _ = blog(host, "scale web=2 worker=1").ok();
+    let upload = "mkdir uploads && for n in 1 2 3; do echo $n >uploads/$n.png; done";
+    let pool = source.url().replace(":5432", ":5433");
+    let _ = blog(
+        host,
+        &format!("env set DATABASE_CONNECTION_POOL_URL={pool} FOLLOWER_URL={}", pool.replace(":5433", ":5434")),
+    )
+    .ok();
+    let _ = host.slipway(&["--app", "blog", "exec", "worker", "--", "sh", "-c", upload]).ok();
     let (load, start) = (Load::start(host, setting("SLIPWAY_TEST_RATE", 40)), os::clock::now());
     let said = follow_guide(host, "Start the move", source);
     has(
@@ -68,10 +76,11 @@ fn cluster_postgres_is_followed_and_switched_under_load_by_the_guide() {
         &["tables without a key", "public.keyless", "unlogged tables", "time zone, Europe/Berlin", "The copy follows"],
     );
     has(&said, &["row security will not restrict the app, as their owner, in public.secrets", "ROSE_URL leads to"]);
+    has(&said, &["POOL_URL leads to the source too", "FOLLOWER_URL has the password", "worker has written uploads"]);
     assert!(uses_source(host, source));
     source.sql(CHANGES);
     let said = follow_guide(host, "Finish the move", source);
-    has(&said, &["all are equal", "after a pause of"]);
+    has(&said, &["all are equal", "after a pause of", "volume attach"]);
     assert!(!said.contains("differed") && !said.contains("started over"), "a change was applied wrongly:\n{said}");
     let (visits, took) = (load.stop(), os::clock::now().since(start));
     let (size, count) = (source.sql("select pg_database_size('shop')"), visits.acknowledged.len());
@@ -85,11 +94,13 @@ fn cluster_postgres_is_followed_and_switched_under_load_by_the_guide() {
                   insert into pets default values returning id; select to_regnamespace('slipway_move_in') is null";
     assert_eq!(database.sql(host, checks).ok(), "Europe/Berlin\n5min\nt\n6\nt\n");
     has(&database.sql(host, "insert into pets values (9, 'nobody')").failed(), &["foreign key"]);
+    let value = |name: &str| host.slipway(&["--app", "blog", "env", "get", name]).ok();
+    assert_eq!(value("DATABASE_CONNECTION_POOL_URL"), value("DATABASE_URL"));
     let _ = blog(host, &format!("env set OLD_URL={}", source.url())).ok();
     let _ = blog(host, "rollback v2").ok();
     let owned = host.controller().call(&api::controller::RESOURCES, &["blog"], &()).unwrap().remove(0).env;
     for name in ["DATABASE_URL", "ROSE_URL"] {
-        assert_eq!(host.slipway(&["--app", "blog", "env", "get", name]).ok().trim(), owned["DATABASE_URL"]);
+        assert_eq!(value(name).trim(), owned["DATABASE_URL"]);
     }
     let _ = blog(host, &format!("env set DATABASE_URL={}", source.url())).ok();
     let _ = blog(host, "rollback v2").ok();
@@ -215,9 +226,9 @@ fn cluster_postgres_without_replication_is_rehearsed_or_loaded_from_a_dump() {
     deploy_app(host, source);
     source.sql(
         "create function total() returns bigint language plpgsql as 'begin return (select count(*) from visits); end'; \
-         create materialized view totals as select total()",
+         create materialized view counted as select total()",
     );
-    has(&blog(host, "resource add postgres --from DATABASE_URL").failed(), &["view public.totals", "SET search_path"]);
+    has(&blog(host, "resource add postgres --from DATABASE_URL").failed(), &["view public.counted", "SET search_path"]);
     source.sql("drop function total cascade");
     let _ = blog(host, "env set REJECTS_NEW=1").ok();
     let load = Load::start(host, 20);
@@ -280,7 +291,9 @@ fn cluster_mysql_and_redis_are_rehearsed_and_switched() {
     );
     let keys = format!(
         "for n = 1, {rows} do redis.call('set', 'k' .. n, string.rep(n, 40)) end redis.call('set', '\\255 \\n', '\\0', 'ex', 9999) \
-         redis.call('select', 3) redis.call('zadd', 'z', 0.1, 'a', 'inf', 'b') redis.call('hset', 'h', 'a', 1) redis.call('xadd', 's', '*', 'a', 1)"
+         redis.call('select', 3) redis.call('zadd', 'z', 0.1, 'a', 'inf', 'b') redis.call('xadd', 's', '*', 'a', 1) \
+         redis.call('xgroup', 'create', 's', 'g', '$') for n = 1, 1500 do redis.call('hset', 'h', n, n) end \
+         redis.call('hexpire', 'h', 9999, 'fields', 2, 1, 1500)"
     );
     let cases: [(&str, &str, &[&str], &[&str]); 2] = [
         (
@@ -340,6 +353,10 @@ fn cluster_mysql_and_redis_are_rehearsed_and_switched() {
         assert!(on("old", read).lines().count() >= 4 && on("blog", read) == on("old", read));
         assert_ne!(host.slipway(&["--app", "blog", "env", "get", variable]).ok().trim(), old.env[variable]);
         report_estimate(host, engine, visits.longest_wait);
+        if engine == "redis" {
+            let left = on("blog", &["cli", "--", "-n", "3", "httl", "h", "fields", "3", "1", "2", "1500"]);
+            assert_eq!(Vec::from_iter(left.lines().map(|seconds| seconds != "-1")), [true, false, true], "{left}");
+        }
 
         let file = host.path("home/dump").display().to_string();
         if engine == "mysql" {

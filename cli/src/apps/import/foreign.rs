@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use api::controller::{self as endpoints, NewApp, NewImport, NewRelease};
-use api::move_in::DatabaseUrl;
+use api::move_in::{DatabaseUrl, second_addresses};
 use clap::Subcommand;
 use stdx::IntoTree as _;
 use types::Fault;
@@ -78,17 +78,25 @@ pub(super) fn import(context: &Context, platform: &Platform, name: Option<&str>,
         )),
     }
     term::note(&format!("next, in the app's repository: slipway remote {name} && git push slipway main"));
-    for (variable, arguments) in databases {
-        term::note(&format!("then, to move its data: slipway resource add {arguments} --from {variable} --app {name}"));
+    for (_, advice) in databases {
+        term::note(&format!("{advice} --app {name}"));
     }
     Ok(())
 }
 
-/// One variable for each database that the app uses, with the first arguments of the `resource add` that moves it in.
+/// One variable for each database that the app uses, with the advice that moves it in. That ends with a command that lacks only the app.
 fn databases(env: &Map) -> Vec<(String, String)> {
     let mut urls = Vec::from_iter(env.iter().filter_map(|(name, value)| Some((name, DatabaseUrl::parse(value).ok()?))));
     // The database in the usual variable gets the usual names.
     urls.sort_by_key(|(name, url)| name.strip_suffix("_URL") != Some(url.kind.engine().variable_prefix));
+    for index in (0..urls.len()).rev() {
+        let is_second = |(_, server): &(&String, DatabaseUrl)| {
+            second_addresses(env, std::slice::from_ref(server)).iter().any(|(name, _)| name == urls[index].0)
+        };
+        if urls.iter().any(is_second) {
+            urls.remove(index);
+        }
+    }
     let mut found = Vec::new();
     for (index, (name, url)) in urls.iter().enumerate() {
         let earlier =
@@ -99,7 +107,10 @@ fn databases(env: &Map) -> Vec<(String, String)> {
         let prefix = name.trim_end_matches("_URL").replace(|letter: char| !letter.is_ascii_alphabetic(), "_");
         let alias =
             if earlier.is_empty() { String::new() } else { format!(" --as {:.40}", prefix.to_ascii_uppercase()) };
-        found.push(((*name).clone(), format!("{}{alias}", url.kind.as_str())));
+        let doubt =
+            if earlier.iter().any(|other| other.resembles(url)) { ", unless it is a replica or a pool" } else { "" };
+        let command = format!("slipway resource add {}{alias} --from {name}", url.kind.as_str());
+        found.push(((*name).clone(), format!("then, to move its data{doubt}: {command}")));
     }
     found
 }
@@ -112,13 +123,21 @@ mod tests {
     fn each_database_is_offered_once_and_the_usual_one_gets_the_usual_names() {
         let env = [
             ("AUDIT2_URL", "postgres://u:p@db/audit"),
+            ("DATABASE_CONNECTION_POOL_URL", "postgres://u:p@db:5433/shop"),
             ("DATABASE_URL", "postgres://u:p@db/shop"),
+            ("FOLLOWER_URL", "postgres://u:p@follower/shop"),
             ("HEROKU_POSTGRESQL_ROSE_URL", "postgres://u:p@db:5432/shop"),
             ("JAWSDB_URL", "mysql://u:p@other/shop"),
             ("SITE_URL", "https://shop.example"),
         ];
         let offered = databases(&Map::from(env.map(|(name, value)| (name.to_owned(), value.to_owned()))));
-        let expected = [("DATABASE_URL", "postgres"), ("AUDIT2_URL", "postgres --as AUDIT_"), ("JAWSDB_URL", "mysql")];
-        assert_eq!(offered, expected.map(|(name, arguments)| (name.to_owned(), arguments.to_owned())));
+        let expected = [
+            ": slipway resource add postgres --from DATABASE_URL",
+            ": slipway resource add postgres --as AUDIT_ --from AUDIT2_URL",
+            ", unless it is a replica or a pool: slipway resource add postgres --as FOLLOWER --from FOLLOWER_URL",
+            ": slipway resource add mysql --from JAWSDB_URL",
+        ];
+        let advice = Vec::from_iter(offered.into_iter().map(|(_, advice)| advice));
+        assert_eq!(advice, expected.map(|end| format!("then, to move its data{end}")));
     }
 }

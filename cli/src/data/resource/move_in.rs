@@ -125,7 +125,7 @@ impl Shown {
     fn update(&mut self, progress: &MoveIn, elapsed: Duration) {
         let print = |line: &str| {
             term::passing_ends();
-            term::note(&format!("       {line}"));
+            term::note(&format!("       {}", line.replace('\n', "\n       ")));
         };
         for note in &progress.notes {
             if !self.notes.contains(note) {

@@ -14,6 +14,7 @@ use types::move_in::Stage;
 use types::{ApiError, JobId};
 
 use self::observe::Snapshot;
+use crate::changes::stray_data;
 use crate::operations::runner::Retries;
 use crate::records::change::wording::APP;
 use crate::records::change::{By, Change};
@@ -172,7 +173,8 @@ impl Mover {
             }
             Step::Provision => {
                 let made = creation::make(controller, seen)?;
-                self.commit(controller, seen, |now| creation::attach(controller, now, &made))
+                let files = stray_data::before_stopping(controller, &seen.app)?;
+                self.commit(controller, seen, |now| creation::attach(controller, now, &made, &files))
             }
             Step::Enter(stage) => {
                 if seen.progress.stage == Stage::Creating {
@@ -180,7 +182,10 @@ impl Mover {
                 }
                 self.commit(controller, seen, |now| steps::enter(controller, now, stage))
             }
-            Step::Stop => self.commit(controller, seen, |now| steps::stop(controller, now)),
+            Step::Stop => {
+                let files = stray_data::before_stopping(controller, &seen.app)?;
+                self.commit(controller, seen, |now| steps::stop(controller, now, &files))
+            }
             Step::Release => self.commit(controller, seen, |now| steps::release(controller, now)),
             Step::Retreat(cause) => {
                 let error = steps::explain(controller, seen, cause);

@@ -12,6 +12,9 @@ const BYTES_MAX: usize = 8_192;
 const WORDS_OF_SERVER: [&str; 12] =
     ["ssl", "tls", "cert", "gss", "auth", "channel_binding", "user", "pass", "host", "port", "socket", "dbname"];
 
+/// The words in a variable's name by which providers mark a second address of one database, as in `DATABASE_CONNECTION_POOL_URL`.
+const WORDS_OF_SECOND_ADDRESS: [&str; 4] = ["POOL", "BOUNCER", "DIRECT", "TLS"];
+
 /// The parts of a URL, decoded. None has a control character.
 #[derive(Clone, PartialEq, Eq)]
 #[expect(missing_debug_implementations, reason = "it holds a password")]
@@ -110,6 +113,34 @@ impl DatabaseUrl {
             Kind::Postgres | Kind::Mysql => format!("{}:{}/{}", self.host, self.port, self.database),
         }
     }
+
+    /// Whether `other` has the same password at another address, as a pool or a replica of this server would.
+    #[must_use]
+    pub fn resembles(&self, other: &DatabaseUrl) -> bool {
+        let is_elsewhere = (&self.host, self.port) != (&other.host, other.port);
+        is_elsewhere && self.kind == other.kind && !self.password.is_empty() && self.password == other.password
+    }
+}
+
+/// The URLs in `env` that reach one of the `servers` at a second address, such as its pool, with the names of their variables.
+///
+/// A URL that could as well belong to another database of the app is none of them.
+#[must_use]
+pub fn second_addresses(env: &Map, servers: &[DatabaseUrl]) -> Vec<(String, DatabaseUrl)> {
+    let is_server = |url: &DatabaseUrl| servers.iter().any(|server| server.address() == url.address());
+    let urls = env.iter().filter_map(|(name, value)| Some((name.clone(), DatabaseUrl::parse(value).ok()?)));
+    let (mut marked, others): (Vec<_>, Vec<_>) = urls
+        .filter(|(_, url)| !is_server(url))
+        .partition(|(name, _)| WORDS_OF_SECOND_ADDRESS.iter().any(|word| name.contains(word)));
+    marked.retain(|(_, url)| {
+        let mut owners = Vec::from_iter(servers.iter().chain(others.iter().map(|(_, other)| other)));
+        owners.retain(|owner| owner.resembles(url) && (url.kind == Kind::Redis || owner.database == url.database));
+        if owners.iter().any(|owner| owner.host == url.host) {
+            owners.retain(|owner| owner.host == url.host);
+        }
+        !owners.is_empty() && owners.into_iter().all(is_server)
+    });
+    marked
 }
 
 /// An app's variables `env` after a move into the resource with the variables `resource`. Those are set, and every other URL with one
@@ -278,6 +309,26 @@ mod tests {
             let after = with_resource(&before, &resource, &["old:5432/shop".to_owned()]);
             assert_eq!(after["DATABASE_URL"], format!("postgres://u2:b@new:5432/app{kept}"));
         }
+    }
+
+    #[test]
+    fn pool_belongs_to_the_source_unless_it_could_be_that_of_another_database() {
+        let source = [DatabaseUrl::parse("postgres://u:a@old/shop").unwrap()];
+        for (name, url, beside, expected) in [
+            ("DATABASE_CONNECTION_POOL_URL", "postgres://u:a@old:5433/shop", "", true),
+            ("DATABASE_URL_UNPOOLED", "postgres://u.id:a@direct/shop", "", true),
+            ("POOL_URL", "postgres://u:a@old:5433/shop", "postgres://u:a@replica/shop", true),
+            ("POOL_URL", "postgres://u:a@shard:5433/shop", "postgres://u:a@shard/shop", false),
+            ("POOL_URL", "postgres://u:a@pool/shop", "postgres://u:a@shard/shop", false),
+            ("POOL_URL", "postgres://u:a@old:5433/reports", "", false),
+            ("POOL_URL", "postgres://u:b@old:5433/shop", "", false),
+            ("OTHER_URL", "postgres://u:a@old:5433/shop", "", false),
+        ] {
+            let found = second_addresses(&map(&[(name, url), ("BESIDE_URL", beside)]), &source);
+            assert_eq!(found.len(), usize::from(expected), "{name}={url} beside {beside}");
+        }
+        let env = map(&[("REDIS_TLS_URL", "rediss://:a@old:6380/1"), ("CACHE_URL", "redis://:b@old:6381")]);
+        assert_eq!(second_addresses(&env, &[DatabaseUrl::parse("redis://:a@old").unwrap()])[0].0, "REDIS_TLS_URL");
     }
 
     #[test]

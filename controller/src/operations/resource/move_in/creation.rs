@@ -1,11 +1,12 @@
 //! Creates the datastore of a move, so that it fits its source.
 
 use api::controller::NewDatastore;
-use api::move_in::{DatabaseUrl, names_server, with_resource};
+use api::move_in::{DatabaseUrl, names_server, second_addresses, with_resource};
 use api::overview::ANSWER_MAX;
 use types::app::Map;
 use types::datastore::Kind;
 use types::move_in::{Method, Stage};
+use types::provider::Resource;
 use types::stack::PostgresServer;
 use types::units::format_size;
 use types::{ApiError, Code, Fault};
@@ -36,11 +37,14 @@ fn requested(controller: &Controller, seen: &Snapshot) -> Result<NewDatastore, A
     Ok(new.unwrap_or_default())
 }
 
-/// The URL that the app has in the variable that the datastore takes over, and that of the source.
+/// The URL that the app has in the variable that the datastore takes over, that of the source, and their second addresses.
 fn replaced_urls(controller: &Controller, seen: &Snapshot) -> Result<Vec<DatabaseUrl>, ApiError> {
-    let own = variables(controller, &seen.app)?.remove(&seen.moving.variable);
+    let env = variables(controller, &seen.app)?;
+    let own = env.get(&seen.moving.variable).cloned();
     let urls = own.into_iter().chain(job::source(controller, seen)?).filter_map(|url| DatabaseUrl::parse(&url).ok());
-    Ok(urls.filter(|url| url.kind == seen.kind).collect())
+    let mut urls = Vec::from_iter(urls.filter(|url| url.kind == seen.kind));
+    urls.extend(second_addresses(&env, &urls).into_iter().map(|(_, url)| url));
+    Ok(urls)
 }
 
 /// Create the datastore. The source decides what the user has left open.
@@ -70,7 +74,12 @@ pub(super) fn make(controller: &Controller, seen: &Snapshot) -> Result<Made, Api
 }
 
 /// The change that attaches the new datastore, so that the job can reach it. The app's variables stay as they are.
-pub(super) fn attach(controller: &Controller, mut now: Snapshot, made: &Made) -> Result<Change, ApiError> {
+pub(super) fn attach(
+    controller: &Controller,
+    mut now: Snapshot,
+    made: &Made,
+    files: &[String],
+) -> Result<Change, ApiError> {
     let replaced = replaced_urls(controller, &now)?;
     let mut resource = new_resource(&now.record, made);
     resource.replaces = replaced.iter().map(DatabaseUrl::address).collect();
@@ -78,7 +87,7 @@ pub(super) fn attach(controller: &Controller, mut now: Snapshot, made: &Made) ->
     for note in other_variables(controller, &now, &made.env, &replaced)? {
         now.note(note);
     }
-    note_left_behind(controller, &mut now, &made.env)?;
+    note_left_behind(controller, &mut now, &resource, files)?;
     secrets::seal_resource(controller, &mut resource)?;
     let mut wanted = datastores::view(controller, &made.id)?.wanted;
     for name in SETTINGS {
@@ -113,32 +122,52 @@ fn other_variables(
     Ok(variables(controller, &now.app)?.into_iter().filter_map(note).collect())
 }
 
-/// Record the variables that the move cannot change, and warn of them. `resource` has the variables of the new datastore.
-pub(super) fn note_left_behind(controller: &Controller, now: &mut Snapshot, resource: &Map) -> Result<(), ApiError> {
-    now.progress.left_behind = left_behind(controller, now, resource, &replaced_urls(controller, now)?)?;
+/// Warn of what the app leaves behind: the variables that the move cannot change, and the `files` outside its volumes.
+/// `resource` is the new one, in plain text.
+pub(super) fn note_left_behind(
+    controller: &Controller,
+    now: &mut Snapshot,
+    resource: &Resource,
+    files: &[String],
+) -> Result<(), ApiError> {
+    // The user may have acted on the earlier warnings.
+    let is_earlier = |note: &str| {
+        ["will not be changed", "outside any volume", "outside its volumes"].iter().any(|words| note.contains(words))
+    };
+    now.progress.notes.retain(|note| !is_earlier(note));
+    files.iter().for_each(|warning| now.note(warning.clone()));
+    let (replaced, after) = (replaced_urls(controller, now)?, variables_after(controller, now, resource)?);
+    let left = after.iter().filter(|(name, value)| replaced.iter().any(|server| names_server(name, value, server)));
+    now.progress.left_behind = left.map(|(name, _)| name.clone()).collect();
     if !now.progress.left_behind.is_empty() {
         now.note(format!(
             "warning: these variables name the old server, and will not be changed: {}; the app must use the new URL instead",
             now.progress.left_behind.join(", ")
         ));
     }
+    for (name, value) in &after {
+        let is_alike = DatabaseUrl::parse(value).is_ok_and(|url| replaced.iter().any(|server| server.resembles(&url)));
+        if is_alike && !now.progress.left_behind.contains(name) {
+            now.note(format!(
+                "warning: {name} has the password of the source at another address, and will not be changed; \
+                 if it leads to a pool or a replica of the source, give it the value of {}",
+                now.moving.variable
+            ));
+        }
+    }
     Ok(())
 }
 
-/// The variables that would still have the old server's host after the move, unless they are URLs of other databases there.
-fn left_behind(
+/// The variables that the app and its process types would have after the move.
+fn variables_after(
     controller: &Controller,
     now: &Snapshot,
-    resource: &Map,
-    replaced: &[DatabaseUrl],
-) -> Result<Vec<String>, ApiError> {
+    resource: &Resource,
+) -> Result<Vec<(String, String)>, ApiError> {
     let Some(id) = &now.app.release else { return Ok(Vec::new()) };
     let release = secrets::open(controller, controller.release(id.as_str())?.value)?;
-    let addresses = Vec::from_iter(replaced.iter().map(DatabaseUrl::address));
-    let after = with_resource(&release.env, resource, &addresses);
-    let all = after.iter().chain(release.processes.values().flat_map(|process| &process.env));
-    let left = all.filter(|(name, value)| replaced.iter().any(|server| names_server(name, value, server)));
-    Ok(left.map(|(name, _)| name.clone()).collect())
+    let after = with_resource(&release.env, &resource.env, &resource.replaces);
+    Ok(after.into_iter().chain(release.processes.into_values().flat_map(|process| process.env)).collect())
 }
 
 /// Refuse a source that does not fit the disk of a member, with half as much again for the log and the first backup.

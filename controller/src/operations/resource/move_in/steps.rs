@@ -82,11 +82,12 @@ fn record_deployment(now: &mut Snapshot, deployment: &Deployment) {
     now.record.operation.deployments = vec![OperationDeployment { app: now.app.id.clone(), id: deployment.id.clone() }];
 }
 
-pub(super) fn stop(controller: &Controller, mut now: Snapshot) -> Result<Change, ApiError> {
+/// `files` are the warnings about data outside the app's volumes.
+pub(super) fn stop(controller: &Controller, mut now: Snapshot, files: &[String]) -> Result<Change, ApiError> {
     let source = job::source(controller, &now)?.and_then(|url| DatabaseUrl::parse(&url).ok());
     check_variables(&variables(controller, &now.app)?, &now.moving.variable, source.as_ref())?;
     if let Some(resource) = now.resource.clone() {
-        creation::note_left_behind(controller, &mut now, &secrets::open_resource(controller, resource)?.env)?;
+        creation::note_left_behind(controller, &mut now, &secrets::open_resource(controller, resource)?, files)?;
     }
     let (current, env, description) = next_release(controller, &now)?;
     let (id, by) = (now.record.operation.id.clone(), now.record.operation.created_by.clone());
