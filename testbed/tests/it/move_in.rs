@@ -62,12 +62,8 @@ fn cluster_postgres_is_followed_and_switched_under_load_by_the_guide() {
     deploy_app(host, source);
     let _ = blog(host, "scale web=2 worker=1").ok();
     let upload = "mkdir uploads && for n in 1 2 3; do echo $n >uploads/$n.png; done";
-    let pool = source.url().replace(":5432", ":5433");
-    let _ = blog(
-        host,
-        &format!("env set DATABASE_CONNECTION_POOL_URL={pool} FOLLOWER_URL={}", pool.replace(":5433", ":5434")),
-    )
-    .ok();
+    let (pool, follower) = (source.url().replace(":5432", ":5433"), source.url().replace('@', "@follower."));
+    let _ = blog(host, &format!("env set DATABASE_CONNECTION_POOL_URL={pool} FOLLOWER_URL={follower}")).ok();
     let _ = host.slipway(&["--app", "blog", "exec", "worker", "--", "sh", "-c", upload]).ok();
     let (load, start) = (Load::start(host, setting("SLIPWAY_TEST_RATE", 40)), os::clock::now());
     let said = follow_guide(host, "Start the move", source);
