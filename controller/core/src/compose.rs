@@ -31,6 +31,7 @@ mod guards;
 mod holds;
 mod items;
 mod managed;
+mod moved;
 mod names;
 mod native;
 mod owned;

@@ -27,22 +27,32 @@ pub(crate) fn deploy_env(
     description: String,
     by: &str,
 ) -> Result<(Change, Deployment), ApiError> {
-    let (change, release) = with_env(controller, app, current, env, description, by)?;
+    deploy(controller, app, edited(controller, app, current, |release| release.env = env, description, by)?, by)
+}
+
+/// Add the deployment of a release to the change that creates it.
+pub(crate) fn deploy(
+    controller: &Controller,
+    app: &App,
+    (change, release): (Change, Release),
+    by: &str,
+) -> Result<(Change, Deployment), ApiError> {
     let id = DeploymentId::parse(&os::entropy::uuid()).expect("a UUID is an id");
     let asked = DeployRequest { how: &HowToDeploy::default(), by, made_from: None, awaits: None, undoes: None };
     deployments::begin(controller, change, app.clone(), &release, id, asked)
 }
 
-/// The same without the deployment.
-pub(crate) fn with_env(
+/// Build the change that creates a copy of the `current` release. `edit` gets it in plain text.
+pub(crate) fn edited(
     controller: &Controller,
     app: &App,
     current: Option<&Release>,
-    env: Map,
+    edit: impl FnOnce(&mut Release),
     description: String,
     by: &str,
 ) -> Result<(Change, Release), ApiError> {
     let opened = current.map(|current| secrets::open(controller, current.clone())).transpose()?;
+    let (env, processes) = opened.map(|opened| (opened.env, opened.processes)).unwrap_or_default();
     let mut release = Release {
         id: ReleaseId::parse(&os::entropy::uuid()).expect("a UUID is an id"),
         app_id: app.id.clone(),
@@ -50,13 +60,14 @@ pub(crate) fn with_env(
         env,
         files: current.map(|current| current.files.clone()).unwrap_or_default(),
         meta: current.map(|current| current.meta.clone()).unwrap_or_default(),
-        processes: opened.map(|opened| opened.processes).unwrap_or_default(),
+        processes,
         version: releases::next_version(&controller.store, app)?,
         description,
         copy_of: None,
         created_by: by.to_owned(),
         created_at: Some(now_text()),
     };
+    edit(&mut release);
     validate::release(&release)?;
     check_services(app, &release)?;
     secrets::seal(controller, app, &mut release, current)?;

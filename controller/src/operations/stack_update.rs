@@ -8,7 +8,7 @@ mod reboot;
 
 use std::time::Duration;
 
-use api::objects::{LATEST, stack_generation};
+use api::objects::{APPS, LATEST, stack_generation};
 use api::stack_updates::{self, UPDATES};
 use controller_core::stack_update::{self as core, Action, Progress, Seen};
 use store_client::table::{Row, Table};
@@ -199,7 +199,7 @@ fn end(controller: &Controller, row: &Row<StackUpdate>, mut new: StackUpdate) ->
         let names = outdated_again(controller, &new, &check)?;
         if !names.is_empty() {
             new.warnings.push(format!(
-                "a push or a rollback during the update has put {} on the earlier layers again; \
+                "a push or a rollback during the update has put {} on the earlier layers; \
                  `slipway stack update --all` rebases that",
                 listed(&names)
             ));
@@ -208,16 +208,23 @@ fn end(controller: &Controller, row: &Row<StackUpdate>, mut new: StackUpdate) ->
     finish(controller, row, new)
 }
 
-/// The apps that the update has rebased, and that have outdated layers of an earlier generation.
+/// The apps with outdated layers of an earlier generation, except those that the update has left out or postponed.
 fn outdated_again(controller: &Controller, update: &StackUpdate, check: &StackCheck) -> Result<Vec<String>, ApiError> {
     let mut names = Vec::new();
-    for step in update.steps.iter().filter(|step| step.kind == StepKind::App && step.has_new_layers) {
-        let Some(app) = rebase::app_of(controller, step)?.filter(|_| step.state == StepState::Done) else { continue };
+    for app in APPS.select(&controller.store, |row| Some(row.value).filter(|app| !app.is_system()))? {
+        let was_expected = match update.steps.iter().find(|step| step.id == app.id.as_str()) {
+            Some(step) => step.state == StepState::Done,
+            None => update.postponed == 0 && app.preview.is_none(),
+        };
+        if !was_expected || app.datastore().is_some() {
+            continue;
+        }
         let layers = outdated::stack_layers(&outdated::artifacts(controller, &app)?);
         if check.outdated(&layers).any(|layer| layer.found.generation < update.generation) {
-            names.push(step.name.clone());
+            names.push(app.name.to_string());
         }
     }
+    names.sort();
     Ok(names)
 }
 

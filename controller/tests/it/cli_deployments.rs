@@ -84,6 +84,23 @@ fn promotion_needs_a_role_for_both_apps() {
 }
 
 #[test]
+fn promotion_of_the_first_code_applies_the_counts_and_tasks_of_an_import() {
+    let world = World::new();
+    world.serving_app("staging", &[]);
+    let cli = world.cli();
+    cli.write(
+        "config.json",
+        r#"{"DOKKU_POSTGRES_AQUA_URL": "postgres://u:p@db/second", "DOKKU_APP_TYPE": "herokuish"}"#,
+    );
+    cli.write("scale.txt", "web: 2");
+    cli.write("cron.json", r#"[{"schedule": "0 3 * * *", "command": "echo done"}]"#);
+    has(&cli.ok("import dokku . --name live"), &["1 variables", "--from DOKKU_POSTGRES_AQUA_URL"]);
+    cli.ok("promote --from staging --to live --yes");
+    assert_eq!(cli.json("scale --app live"), json!({ "web": 2 }));
+    has(&cli.ok("task --app live"), &["imported-1"]);
+}
+
+#[test]
 fn settings_from_before_the_first_deployment_apply_to_it() {
     let cluster = Gallery::new();
     let world = &cluster.world;

@@ -103,3 +103,40 @@ fn stale_plan(world: &World, cli: &Cli) {
     has(&cli.ok(&format!("compose up --expect {}", id())), &["update shop-web: route URL"]);
     assert_eq!(jobs(world, "shop-web"), before);
 }
+
+#[test]
+fn service_stays_on_a_database_that_was_moved_in_until_a_command_returns_it() {
+    const OLD: &str = "postgres://u:a@old/shop";
+    const NEW: &str = "postgres://u:b@new:5432/app";
+    let cluster = Gallery::new();
+    let (world, cli) = (&cluster.world, cluster.world.cli());
+    cluster.import("box:1", &["serve"], &[]);
+    let up = |variables: &str| {
+        cli.write(
+            "compose.yaml",
+            format!("name: shop\nservices: {{web: {{image: 'box:1', environment: {{{variables}}}}}}}"),
+        );
+        let said = cli.ok("project up");
+        (cli.ok("env get DATABASE_URL --app shop-web").trim().to_owned(), said)
+    };
+    let in_file = format!("DATABASE_URL: '{OLD}'");
+    up(&in_file);
+    // The resource as a move leaves it.
+    let app = world.client.call(&api::controller::APP, &["shop-web"], &()).unwrap().id;
+    let id = os::entropy::uuid();
+    let resource = serde_json::json!({
+        "id": id, "provider": id, "external_id": "a", "apps": [app], "replaces": ["old:5432/shop"],
+        "env": { "DATABASE_URL": NEW, "DATABASE_READ_URL": NEW },
+    });
+    api::objects::RESOURCES.put(&world.store, &[&id], &serde_json::from_value(resource).unwrap(), None).unwrap();
+    assert_eq!(up(&in_file).0, OLD, "the move has not finished");
+    cli.ok(&format!("env set DATABASE_URL={NEW} DATABASE_READ_URL={NEW} --app shop-web"));
+
+    let (url, said) = up(&format!("{in_file}, A: b"));
+    assert_eq!(url, NEW);
+    has(&said, &["although the file has the database that it was moved from in DATABASE_URL"]);
+    assert_eq!(up("DATABASE_URL: 'postgres://u:a@third/shop'").0, "postgres://u:a@third/shop");
+    assert_eq!(up("A: b").0, NEW);
+    cli.ok(&format!("env set DATABASE_URL={OLD} --app shop-web"));
+    assert_eq!(up(&in_file).0, OLD);
+}

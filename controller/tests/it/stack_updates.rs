@@ -128,10 +128,11 @@ fn start_watched_rebase(world: &World) {
 fn update_warns_of_an_app_that_has_returned_to_the_earlier_layers() {
     let world = World::new();
     start_watched_rebase(&world);
+    pushed_app(&world, "late");
     world.cli().ok("rollback --app shop");
     let summary = wait_until("the end", LIMIT, || ended(&world)).summary();
     assert_eq!(base_of(&world, "shop").0, digest('a'));
-    has(&summary.lines.join("\n"), &["has put shop on the earlier layers again"]);
+    has(&summary.lines.join("\n"), &["has put late, shop on the earlier layers"]);
 }
 
 #[test]

@@ -13,12 +13,12 @@ use types::code::with_code;
 pub use types::code::{META_COMMIT, META_DECLARED_CHECKS, META_IMAGE};
 use types::job::{CheckKind, HealthCheck, Resources};
 use types::listening::ranked_ports;
+use types::move_in::url::{leads_to, redirect, stays_moved};
 use types::process::{Overrides, normal_path, volume_name};
 use types::provider::{Resource, with_new_login};
 use types::{ApiError, Fault, ProcessType};
 
 use api::controller::NewRelease;
-use api::move_in::{DatabaseUrl, with_resource};
 
 /// The metadata key of a promoted release, for the id of the app whose repository has its commit.
 pub const META_PROMOTED_FROM: &str = "git.promoted-from";
@@ -155,11 +155,6 @@ fn with_current_credentials(resources: &[Resource], to: &Map) -> Map {
     env
 }
 
-/// The databases that variables lead to.
-fn addresses(env: &Map) -> Vec<String> {
-    env.values().filter_map(|value| Some(DatabaseUrl::parse(value).ok()?.address())).collect()
-}
-
 /// The release that a rollback deploys in place of `target`, if the credentials in that one no longer work, or lead to a
 /// database that has been moved in since.
 #[must_use]
@@ -169,22 +164,21 @@ pub fn renewed(app: &App, resources: &[Resource], current: &Map, target: &Releas
         env = with_current_credentials(resources, &env);
     }
     // The server that a database was moved in from may still run, without the writes since.
-    for resource in resources.iter().filter(|resource| !resource.replaces.is_empty()) {
-        let own = addresses(&resource.env);
-        let uses_it = |env: &Map| addresses(env).iter().any(|address| own.contains(address));
-        let is_old =
-            |value: &String| DatabaseUrl::parse(value).is_ok_and(|url| resource.replaces.contains(&url.address()));
-        // The user returns to the old database by setting one of the resource's variables. The others still lead to the copy.
-        let has_returned = resource.env.keys().filter_map(|name| current.get(name)).any(is_old);
-        if env.values().any(is_old) && !uses_it(&env) && uses_it(current) && !has_returned {
-            env = with_resource(&env, &resource.env, &resource.replaces);
+    let mut processes = target.processes.clone();
+    for resource in resources.iter().filter(|resource| stays_moved(current, resource)) {
+        if leads_to(&env, resource) {
+            continue;
         }
+        if !redirect(&mut env, resource).is_empty() {
+            resource.env.iter().for_each(|(name, value)| _ = env.entry(name.clone()).or_insert_with(|| value.clone()));
+        }
+        processes.values_mut().for_each(|process| _ = redirect(&mut process.env, resource));
     }
-    if env == target.env {
+    if env == target.env && processes == target.processes {
         return None;
     }
     let description = format!("roll back to v{} with the current credentials", target.version);
-    Some(NewRelease { env, expects: None, ..copy(app, Some(target), &description) })
+    Some(NewRelease { env, processes, expects: None, ..copy(app, Some(target), &description) })
 }
 
 /// Removes the variables of an imported file that the platform or one of the app's resources sets, and returns a note about each kind.

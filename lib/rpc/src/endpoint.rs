@@ -168,19 +168,4 @@ pub fn percent_encode(text: &str) -> String {
     out
 }
 
-/// Reverse [`percent_encode`]; `None` for malformed escapes or invalid UTF-8.
-#[must_use]
-pub fn percent_decode(text: &str) -> Option<String> {
-    let mut out = Vec::with_capacity(text.len());
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        if byte == b'%' {
-            let high = char::from(bytes.next()?).to_digit(16)?;
-            let low = char::from(bytes.next()?).to_digit(16)?;
-            out.push(u8::try_from(high * 16 + low).ok()?);
-        } else {
-            out.push(byte);
-        }
-    }
-    String::from_utf8(out).ok()
-}
+pub use host_types::text::percent_decode;

@@ -1,5 +1,7 @@
 //! The progress of a new datastore that takes over the data of another server, or of a dump.
 
+pub mod url;
+
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -61,6 +61,7 @@ fn cluster_postgres_is_followed_and_switched_under_load_by_the_guide() {
     let (host, source) = (&host(), &Source::start(setting("SLIPWAY_TEST_MEGABYTES", 20)));
     deploy_app(host, source);
     let _ = blog(host, "scale web=2 worker=1").ok();
+    let _ = blog(host, &format!("env set --type worker QUEUE_URL={}", source.url())).ok();
     let upload = "mkdir uploads && for n in 1 2 3; do echo $n >uploads/$n.png; done";
     let (pool, follower) = (source.url().replace(":5432", ":5433"), source.url().replace('@', "@follower."));
     let _ = blog(host, &format!("env set DATABASE_CONNECTION_POOL_URL={pool} FOLLOWER_URL={follower}")).ok();
@@ -73,6 +74,7 @@ fn cluster_postgres_is_followed_and_switched_under_load_by_the_guide() {
     );
     has(&said, &["row security will not restrict the app, as their owner, in public.secrets", "ROSE_URL leads to"]);
     has(&said, &["POOL_URL leads to the source too", "FOLLOWER_URL has the password", "worker has written uploads"]);
+    has(&said, &["QUEUE_URL of worker leads to the source too"]);
     assert!(uses_source(host, source));
     source.sql(CHANGES);
     let said = follow_guide(host, "Finish the move", source);
@@ -92,6 +94,7 @@ fn cluster_postgres_is_followed_and_switched_under_load_by_the_guide() {
     has(&database.sql(host, "insert into pets values (9, 'nobody')").failed(), &["foreign key"]);
     let value = |name: &str| host.slipway(&["--app", "blog", "env", "get", name]).ok();
     assert_eq!(value("DATABASE_CONNECTION_POOL_URL"), value("DATABASE_URL"));
+    assert_eq!(blog(host, "exec worker -- printenv QUEUE_URL").ok(), value("DATABASE_URL"));
     let _ = blog(host, &format!("env set OLD_URL={}", source.url())).ok();
     let _ = blog(host, "rollback v2").ok();
     let owned = host.controller().call(&api::controller::RESOURCES, &["blog"], &()).unwrap().remove(0).env;

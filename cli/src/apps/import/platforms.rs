@@ -130,7 +130,8 @@ fn cron(line: &str, zone: &str) -> Option<Cron> {
 
 pub(super) fn dokku(files: &Files) -> Result<Foreign, ApiError> {
     let mut app = Foreign::of_config(files)?;
-    app.env.retain(|name, _| !name.starts_with("DOKKU_") && name != "GIT_REV");
+    // The URL of a second linked service has a name such as `DOKKU_POSTGRES_AQUA_URL`.
+    app.env.retain(|name, _| (!name.starts_with("DOKKU_") || name.ends_with("_URL")) && name != "GIT_REV");
     let after = |name, label| files.text(name).lines().find_map(|line| Some(line.split_once::<&str>(label)?.1.trim()));
     app.name = after("scale.txt", "Scaling for").map(str::to_owned);
     let is_heading = |line: &str| line.starts_with(['-', '=']) || line.starts_with("proctype:");

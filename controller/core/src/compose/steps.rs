@@ -19,6 +19,7 @@ use super::commands::{Command, Priority};
 use super::datastores::{Databases, databases};
 use super::items::{self, Item};
 use super::managed::Login;
+use super::moved;
 use super::owned::Owned;
 use super::ports::{self, Address, META_PUBLISHED};
 use super::proxy;
@@ -439,20 +440,20 @@ impl ServicePlan {
             (false, true) => Priority::None,
         };
         self.change.notes.extend(proxy::notes(inputs));
-        for name in resolved.exposed.get(inputs.service).into_iter().flatten() {
-            self.change
-                .notes
-                .push(format!("warning: a command has the value of {name}, where the role app-read can see it"));
-        }
+        let exposed = resolved.exposed.get(inputs.service).into_iter().flatten();
+        let warning = |name| format!("warning: a command has the value of {name}, where the role app-read can see it");
+        self.change.notes.extend(exposed.map(warning));
         self.check_databases(inputs, databases)?;
         let (mut variables, secrets) =
             self.connect(inputs, databases, &Vec::from_iter(variables::sources(resolved, inputs.service)));
         let mut owned = Owned::default();
         self.provide(inputs, &mut variables, &mut owned)?;
+        moved::redirect_file(inputs, &mut variables, &mut self.change.notes);
         let mut target = match own.settings.builder {
             Some(_) => inputs.native_target((variables, secrets), &mut owned, &mut self.change.notes)?,
             None => inputs.target(variables, secrets, &mut self.change.notes)?,
         };
+        moved::keep(inputs, &mut target);
         self.note_reuse(inputs, &mut target);
         target.meta.remove(META_AFTER);
         let restarts = own.depends_on.iter().filter(|(_, dependency)| dependency.restart).map(|(other, _)| {

@@ -2,13 +2,14 @@
 
 use api::controller::{NewDatastore, NewResourceOperation};
 use api::keyring::Confidential;
-use api::move_in::{DatabaseUrl, MoveInRecord, names_server, other_logins};
+use api::move_in::{DatabaseUrl, MoveInRecord, names_server, other_logins, with_resource};
 use api::objects::RESOURCE_OPERATIONS;
-use types::app::{App, Map};
+use types::app::{App, Map, Release};
 use types::datastore::Kind;
 use types::host::PLACEMENT_FORMAT;
+use types::move_in::url::redirect;
 use types::move_in::{Method, MoveIn, Stage};
-use types::provider::Provider;
+use types::provider::{Provider, Resource};
 use types::resource_operation::{OperationPhase, ResourceOperation};
 use types::{ApiError, Code, Fault};
 
@@ -22,6 +23,25 @@ use crate::records::state::Controller;
 pub(crate) fn variables(controller: &Controller, app: &App) -> Result<Map, ApiError> {
     let Some(id) = &app.release else { return Ok(Map::new()) };
     Ok(secrets::open(controller, controller.release(id.as_str())?.value)?.env)
+}
+
+/// The same with those of its process types, under names such as `DATABASE_URL of worker`.
+pub(crate) fn all_variables(controller: &Controller, app: &App) -> Result<Map, ApiError> {
+    let Some(id) = &app.release else { return Ok(Map::new()) };
+    Ok(flattened(secrets::open(controller, controller.release(id.as_str())?.value)?))
+}
+
+pub(crate) fn flattened(Release { mut env, processes, .. }: Release) -> Map {
+    for (kind, process) in processes {
+        env.extend(process.env.into_iter().map(|(name, value)| (format!("{name} of {kind}"), value)));
+    }
+    env
+}
+
+/// Give a release in plain text the variables of a resource that was moved in.
+pub(crate) fn switch(release: &mut Release, resource: &Resource) {
+    release.env = with_resource(&release.env, &resource.env, &resource.replaces);
+    release.processes.values_mut().for_each(|process| _ = redirect(&mut process.env, resource));
 }
 
 /// The name of the variable that gets a new datastore's URL.
@@ -43,7 +63,7 @@ pub(super) fn begin(
     let mut source = asked.from.as_ref().map(|from| source_url(controller, app, &from.0)).transpose()?;
     let url = source.as_deref().map(DatabaseUrl::parse).transpose()?;
     url.as_ref().map_or(Ok(()), |url| check_source(url, kind))?;
-    check_variables(&variables(controller, app)?, &main, url.as_ref())?;
+    check_variables(&all_variables(controller, app)?, &main, url.as_ref())?;
     secrets::seal_texts(controller, id, source.iter_mut())?;
     let now_ms = os::clock::wall().unix_millis();
     let progress = MoveIn {

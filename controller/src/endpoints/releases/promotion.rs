@@ -2,16 +2,21 @@
 
 pub(crate) mod embedded;
 
-use api::controller::{CURRENT, NewPromotion, NewRelease, Promotion};
+use api::controller::{CURRENT, Declared, HowToDeploy, NewPromotion, NewRelease, Promotion};
 use api::receiver;
+use appspec::declared;
 use appspec::next_release::{self, META_COMMIT, META_IMAGE};
 use rpc::Client;
 use rpc_server::serve::Call;
 use types::access::Role;
 use types::app::{App, ProcessSpec, Release};
+use types::compose::ServiceSettings;
+use types::manifest::META_IMPORTED;
 use types::{ApiError, Fault, ProcessType};
 
 use crate::changes::deployments::queue;
+use crate::operations::compose;
+use crate::records::change::Caller;
 use crate::records::ids::new_id;
 use crate::records::releases;
 use crate::records::state::Controller;
@@ -67,7 +72,23 @@ impl Sides {
         let description = format!("promote {} v{} ({})", self.source.name, self.release.version, code(&self.release));
         let mut new = next_release::copy(&self.target, self.base.as_ref(), &description);
         next_release::promote(&mut new, before, &self.release, after);
+        let counts = self.imported(&new).processes.into_iter();
+        new.how.scale.extend(counts.filter_map(|(kind, settings)| Some((kind, settings.count?))));
         Ok(new)
+    }
+
+    /// The job counts and tasks that an import has left for the target's first code, if `new` is that.
+    fn imported(&self, new: &NewRelease) -> ServiceSettings {
+        let mut settings = ServiceSettings::default();
+        let text =
+            self.target.meta.get(META_IMPORTED).filter(|_| self.base.iter().all(|base| base.artifacts.is_empty()));
+        let Some(manifest) = text.and_then(|text| appspec::manifest::parse(text.as_bytes()).ok()) else {
+            return settings;
+        };
+        let command_of = |kind: &str| Some(new.processes.get(&ProcessType::parse(kind).ok()?)?.args.clone());
+        declared::add_counts(&mut settings, &manifest, &|kind| command_of(kind).is_some());
+        declared::add_tasks(&mut settings, (&manifest, declared::OF_IMPORT), &command_of);
+        settings
     }
 }
 
@@ -137,6 +158,18 @@ pub(crate) fn plan(controller: &Controller, call: &Call) -> Result<Promotion, Ap
 
 /// `POST /apps/:app/promotion`
 pub(crate) fn promote(controller: &Controller, call: &Call, asked: &NewPromotion) -> Result<Release, ApiError> {
-    let new = Sides::read(controller, call, &asked.from, &asked.release)?.next(controller)?;
-    super::create(controller, call, &NewRelease { id: new_id(&asked.id)?, how: asked.how.clone(), ..new })
+    let sides = Sides::read(controller, call, &asked.from, &asked.release)?;
+    let new = sides.next(controller)?;
+    let settings = ServiceSettings { tasks: sides.imported(&new).tasks, ..ServiceSettings::default() };
+    // A count in the request wins over an imported one.
+    let scale = new.how.scale.clone().into_iter().chain(asked.how.scale.clone()).collect();
+    let how = HowToDeploy { scale, ..asked.how.clone() };
+    let release = super::create(controller, call, &NewRelease { id: new_id(&asked.id)?, how, ..new })?;
+    if !settings.tasks.is_empty() {
+        let tasks = Declared { settings, ..Declared::default() };
+        for failure in compose::declared::apply(controller, &Caller::of(call), sides.target.id.as_str(), tasks)? {
+            log::warn!(app:% = sides.target.name, failure:%; "a promotion has not added an imported task");
+        }
+    }
+    Ok(release)
 }

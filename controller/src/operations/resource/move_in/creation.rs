@@ -1,9 +1,10 @@
 //! Creates the datastore of a move, so that it fits its source.
 
 use api::controller::NewDatastore;
-use api::move_in::{DatabaseUrl, names_server, second_addresses, with_resource};
+use api::move_in::{DatabaseUrl, names_server, second_addresses};
 use api::overview::ANSWER_MAX;
-use types::app::Map;
+use types::app::{App, Map};
+use types::compose::{META_PROJECT, home_of};
 use types::datastore::Kind;
 use types::move_in::{Method, Stage};
 use types::provider::Resource;
@@ -14,8 +15,9 @@ use types::{ApiError, Code, Fault};
 use super::super::steps::new_resource;
 use super::job;
 use super::observe::Snapshot;
-use crate::changes::resources::move_in::variables;
+use crate::changes::resources::move_in::{all_variables, flattened, switch};
 use crate::changes::resources::provider;
+use crate::records::apps;
 use crate::records::change::Change;
 use crate::records::cluster::hosts;
 use crate::records::resources::{self, Made, datastores, operation};
@@ -39,7 +41,7 @@ fn requested(controller: &Controller, seen: &Snapshot) -> Result<NewDatastore, A
 
 /// The URL that the app has in the variable that the datastore takes over, that of the source, and their second addresses.
 fn replaced_urls(controller: &Controller, seen: &Snapshot) -> Result<Vec<DatabaseUrl>, ApiError> {
-    let env = variables(controller, &seen.app)?;
+    let env = all_variables(controller, &seen.app)?;
     let own = env.get(&seen.moving.variable).cloned();
     let urls = own.into_iter().chain(job::source(controller, seen)?).filter_map(|url| DatabaseUrl::parse(&url).ok());
     let mut urls = Vec::from_iter(urls.filter(|url| url.kind == seen.kind));
@@ -119,7 +121,7 @@ fn other_variables(
         let is_moved = replaced.iter().any(|one| one.address() == url.address());
         is_moved.then(|| format!("{name} leads to the source too, and gets the new URL"))
     };
-    Ok(variables(controller, &now.app)?.into_iter().filter_map(note).collect())
+    Ok(all_variables(controller, &now.app)?.into_iter().filter_map(note).collect())
 }
 
 /// Warn of what the app leaves behind: the variables that the move cannot change, and the `files` outside its volumes.
@@ -145,6 +147,14 @@ pub(super) fn note_left_behind(
             now.progress.left_behind.join(", ")
         ));
     }
+    let services = other_services(controller, &now.app, &replaced)?;
+    if !services.is_empty() {
+        now.note(format!(
+            "warning: other services of the project use the source, and will not be changed or stopped: {}; \
+             stop them before the finish, and give them the new URL after it",
+            services.join(", ")
+        ));
+    }
     for (name, value) in &after {
         let is_alike = DatabaseUrl::parse(value).is_ok_and(|url| replaced.iter().any(|server| server.resembles(&url)));
         if is_alike && !now.progress.left_behind.contains(name) {
@@ -159,15 +169,27 @@ pub(super) fn note_left_behind(
 }
 
 /// The variables that the app and its process types would have after the move.
-fn variables_after(
-    controller: &Controller,
-    now: &Snapshot,
-    resource: &Resource,
-) -> Result<Vec<(String, String)>, ApiError> {
-    let Some(id) = &now.app.release else { return Ok(Vec::new()) };
-    let release = secrets::open(controller, controller.release(id.as_str())?.value)?;
-    let after = with_resource(&release.env, &resource.env, &resource.replaces);
-    Ok(after.into_iter().chain(release.processes.into_values().flat_map(|process| process.env)).collect())
+fn variables_after(controller: &Controller, now: &Snapshot, resource: &Resource) -> Result<Map, ApiError> {
+    let Some(id) = &now.app.release else { return Ok(Map::new()) };
+    let mut release = secrets::open(controller, controller.release(id.as_str())?.value)?;
+    switch(&mut release, resource);
+    Ok(flattened(release))
+}
+
+/// The other services of the app's project that have the URL of one of the `replaced` databases.
+fn other_services(controller: &Controller, app: &App, replaced: &[DatabaseUrl]) -> Result<Vec<String>, ApiError> {
+    let Some(project) = app.meta.get(META_PROJECT) else { return Ok(Vec::new()) };
+    let is_old = |url: DatabaseUrl| replaced.iter().any(|server| server.address() == url.address());
+    let mut names = Vec::new();
+    for other in apps::of_project(&controller.store, project)? {
+        let is_service = other.id != app.id && home_of(&other).is_none();
+        if is_service
+            && all_variables(controller, &other)?.values().any(|value| DatabaseUrl::parse(value).is_ok_and(is_old))
+        {
+            names.push(other.name.to_string());
+        }
+    }
+    Ok(names)
 }
 
 /// Refuse a source that does not fit the disk of a member, with half as much again for the log and the first backup.

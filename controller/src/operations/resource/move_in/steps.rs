@@ -1,10 +1,10 @@
 //! The transactions of a move that concern the app. Each writes its effect together with the operation's record.
 
 use api::cell::TASKS;
-use api::move_in::{DatabaseUrl, with_resource};
+use api::move_in::DatabaseUrl;
 use controller_core::move_in::{Cause, Job, Switch, needs_job};
 use store_client::{Repeat, Txn};
-use types::app::{Deployment, DeploymentStatus, Map, Release};
+use types::app::{Deployment, DeploymentStatus, Release};
 use types::cell::Task;
 use types::move_in::{Method, Stage, slot_name};
 use types::resource_operation::{OperationDeployment, OperationPhase};
@@ -17,7 +17,7 @@ use super::{creation, job};
 use crate::changes::datastores::fork;
 use crate::changes::deployments::{self, held};
 use crate::changes::releases;
-use crate::changes::resources::move_in::{check_variables, variables};
+use crate::changes::resources::move_in::{all_variables, check_variables, switch};
 use crate::records::change::Change;
 use crate::records::jobs::tasks;
 use crate::records::resources::operation;
@@ -68,13 +68,14 @@ fn restart_ms(deployments: &[Deployment]) -> u64 {
         .saturating_sub(u64::from(warmup_s.max(rollout.settle_s)) * 1_000)
 }
 
-/// The app's current release, and the variables and the description of the one that uses the new database.
-fn next_release(controller: &Controller, now: &Snapshot) -> Result<(Option<Release>, Map, String), ApiError> {
+/// The release that uses the new database, with the change that creates it.
+fn next_release(controller: &Controller, now: &Snapshot) -> Result<(Change, Release), ApiError> {
     let resource = now.resource.clone().ok_or_else(|| explain(controller, now, Cause::ResourceGone))?;
     let resource = secrets::open_resource(controller, resource)?;
-    let current = now.app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?;
-    let env = with_resource(&variables(controller, &now.app)?, &resource.env, &resource.replaces);
-    Ok((current.map(|row| row.value), env, format!("move to {}-{:.8}", now.kind.as_str(), resource.id.as_str())))
+    let current = now.app.release.as_ref().map(|id| controller.release(id.as_str())).transpose()?.map(|row| row.value);
+    let description = format!("move to {}-{:.8}", now.kind.as_str(), resource.id.as_str());
+    let by = &now.record.operation.created_by;
+    releases::edited(controller, &now.app, current.as_ref(), |release| switch(release, &resource), description, by)
 }
 
 fn record_deployment(now: &mut Snapshot, deployment: &Deployment) {
@@ -85,13 +86,12 @@ fn record_deployment(now: &mut Snapshot, deployment: &Deployment) {
 /// `files` are the warnings about data outside the app's volumes.
 pub(super) fn stop(controller: &Controller, mut now: Snapshot, files: &[String]) -> Result<Change, ApiError> {
     let source = job::source(controller, &now)?.and_then(|url| DatabaseUrl::parse(&url).ok());
-    check_variables(&variables(controller, &now.app)?, &now.moving.variable, source.as_ref())?;
+    check_variables(&all_variables(controller, &now.app)?, &now.moving.variable, source.as_ref())?;
     if let Some(resource) = now.resource.clone() {
         creation::note_left_behind(controller, &mut now, &secrets::open_resource(controller, resource)?, files)?;
     }
-    let (current, env, description) = next_release(controller, &now)?;
     let (id, by) = (now.record.operation.id.clone(), now.record.operation.created_by.clone());
-    let (change, release) = releases::with_env(controller, &now.app, current.as_ref(), env, description, &by)?;
+    let (change, release) = next_release(controller, &now)?;
     let change = match held::begin(controller, change, &now.app, &release, (&id, &by))? {
         Some((change, deployment)) => {
             record_deployment(&mut now, &deployment);
@@ -110,9 +110,8 @@ pub(super) fn release(controller: &Controller, mut now: Snapshot) -> Result<Chan
         (deployment.progress.paused_by, deployment.progress.waiting) = (None, None);
         deployments::rewrite(&deployment)
     } else {
-        let (current, env, description) = next_release(controller, &now)?;
         let by = &now.record.operation.created_by;
-        let (change, deployment) = releases::deploy_env(controller, &now.app, current.as_ref(), env, description, by)?;
+        let (change, deployment) = releases::deploy(controller, &now.app, next_release(controller, &now)?, by)?;
         record_deployment(&mut now, &deployment);
         change
     };

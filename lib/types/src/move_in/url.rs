@@ -1,9 +1,16 @@
 //! The URL of a database server, as apps have it in their variables.
 
-use rpc::endpoint::percent_decode;
-use types::ApiError;
-use types::app::Map;
-use types::datastore::Kind;
+use alloc::borrow::ToOwned as _;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use host_types::text::percent_decode;
+
+use crate::ApiError;
+use crate::app::Map;
+use crate::datastore::Kind;
+use crate::provider::Resource;
 
 /// The longest URL. A token of a cloud's identity service takes about 2,000 bytes.
 const BYTES_MAX: usize = 8_192;
@@ -170,6 +177,40 @@ pub fn with_resource(env: &Map, resource: &Map, replaced: &[String]) -> Map {
         after.insert(name.clone(), if options.is_empty() { url } else { url + separator + &options });
     }
     after
+}
+
+/// Give the variables that lead to the source of a move the values of its resource, and return their names. None is added.
+pub fn redirect(env: &mut Map, resource: &Resource) -> Vec<String> {
+    let is_old = |value: &String| DatabaseUrl::parse(value).map(|url| resource.replaces.contains(&url.address())).ok();
+    if !env.values().any(|value| is_old(value) == Some(true)) {
+        return Vec::new();
+    }
+    let mut after = with_resource(env, &resource.env, &resource.replaces);
+    let mut names = Vec::new();
+    for (name, value) in env.iter_mut().filter(|(_, value)| is_old(value) != Some(false)) {
+        if let Some(new) = after.remove(name).filter(|new| new != value) {
+            *value = new;
+            names.push(name.clone());
+        }
+    }
+    names
+}
+
+/// Whether one of these variables leads to a resource's database.
+#[must_use]
+pub fn leads_to(env: &Map, resource: &Resource) -> bool {
+    let address = |value: &String| Some(DatabaseUrl::parse(value).ok()?.address());
+    let own = Vec::from_iter(resource.env.values().filter_map(address));
+    env.values().filter_map(address).any(|address| own.contains(&address))
+}
+
+/// Whether an app with these variables has switched to a resource that was moved in, and has not returned to its source.
+/// The user returns by setting one of the resource's variables, while the others still lead to the copy.
+#[must_use]
+pub fn stays_moved(env: &Map, resource: &Resource) -> bool {
+    let is_old = |value: &String| DatabaseUrl::parse(value).is_ok_and(|url| resource.replaces.contains(&url.address()));
+    let has_returned = resource.env.keys().filter_map(|name| env.get(name)).any(is_old);
+    !resource.replaces.is_empty() && leads_to(env, resource) && !has_returned
 }
 
 /// The variables that log in to a moved SQL database as neither the user of the variable `main` nor that of the `source`.
