@@ -26,7 +26,7 @@ jobs:
     # The tests need Debian, root, namespaces and control groups. They mount overlays, which cannot live on the
     # container's own overlay, so /tmp is a volume.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init --volume /tmp
     steps:
       - uses: actions/checkout@v4
@@ -44,7 +44,7 @@ jobs:
   arm64:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 30
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
         with:
@@ -56,7 +56,7 @@ jobs:
   dependencies:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - run: cargo install --locked cargo-deny@0.19.0
       - uses: actions/checkout@v4

@@ -22,7 +22,7 @@ jobs:
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
         with:
@@ -60,8 +60,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal --target ${{ matrix.target }}
-      - run: cargo +1.95 xtask dist --client ${{ matrix.target }}
+      - run: rustup toolchain install 1.100 --profile minimal --target ${{ matrix.target }}
+      - run: cargo +1.100 xtask dist --client ${{ matrix.target }}
       - uses: actions/upload-artifact@v4
         with:
           name: release-${{ matrix.target }}
@@ -83,7 +83,7 @@ jobs:
           pattern: release-*
           merge-multiple: true
           path: dist
-      - run: rustup toolchain install 1.95 --profile minimal && cargo +1.95 build --locked --package xtask
+      - run: rustup toolchain install 1.100 --profile minimal && cargo +1.100 build --locked --package xtask
       - name: Write and sign one SHA256SUMS and one apt repository for all files
         run: |
           umask 077
@@ -95,7 +95,7 @@ jobs:
           printenv APT_SIGNING_KEY | gpg --batch --import
           for id in $(gpg --list-secret-keys --with-colons | awk -F : '$1 == "sec" { print $5 }'); do flags+=(--apt-key "$id"); done
           cd "$GITHUB_WORKSPACE"
-          cargo +1.95 xtask dist --collect dist "${flags[@]}"
+          cargo +1.100 xtask dist --collect dist "${flags[@]}"
         env:
           RELEASE_KEYS: ${{ vars.RELEASE_KEYS }}
           RELEASE_SIGNING_KEY: ${{ secrets.RELEASE_SIGNING_KEY }}

@@ -113,7 +113,7 @@ impl<'a> Runner<'a> {
                 .map_err(failed("start a thread"))?;
             let reply = read_reply(&mut job);
             // This closes the connection, which ends the other thread.
-            let ended = Some(job).filter(|_| reply.is_ok()).map_or(Ok(()), AttachedJob::finish);
+            let ended = reply.is_ok().then_some(job).map_or(Ok(()), AttachedJob::finish);
             match reply? {
                 Reply::Done(account) => ended.and(Ok(account)),
                 Reply::Failed(cause) => Err(Fault::StepFailed.error(os::text::printable(&cause, 600))),

@@ -241,7 +241,6 @@ pub fn command(program: &'static Program) -> clap::Command {
 }
 
 /// Run a command, and report its failure.
-#[must_use]
 pub fn main(program: &'static Program, args: Vec<OsString>) -> ExitCode {
     crate::support::terminal::enable_escapes();
     run(program, args).unwrap_or_else(|error| failure::report(&error).into())

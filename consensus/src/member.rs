@@ -339,8 +339,8 @@ impl Member {
             self.parked.first().map(|_| self.retry_at),
             (self.wal.space() == Space::Reserve).then_some(self.check_space_at),
             self.compactor.deadline(&self.store).filter(|_| leads),
-            Some(self.check_voters_at).filter(|_| leads && self.raft.membership().members.len() > 1),
-            Some(self.look_for_leader_at).filter(|_| self.raft.status().leader.is_none()),
+            (leads && self.raft.membership().members.len() > 1).then_some(self.check_voters_at),
+            self.raft.status().leader.is_none().then_some(self.look_for_leader_at),
         ];
         due.into_iter().flatten().min()
     }

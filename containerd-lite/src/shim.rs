@@ -91,7 +91,6 @@ fn kernel(action: &'static str) -> impl FnOnce(io::Error) -> ShimError {
 
 /// Run the shim for the job in `dir`, printing [`Ready`] messages to standard output. Call it in a single-threaded
 /// process, after `runtime::init_stage`.
-#[must_use]
 pub fn main(dir: &Path) -> ExitCode {
     os::log::init(log::LevelFilter::Info);
     match prepare(dir) {

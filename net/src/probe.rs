@@ -141,8 +141,7 @@ impl Network {
         // The operator's policy may deny the target to jobs; the probe tests the path, not the policy.
         let allow =
             checks.iter().filter_map(Check::outside).map(|address| Destination { address, prefix: 32, port: None });
-        let grants =
-            Some(Grants { allow: allow.collect(), ..Grants::default() }).filter(|_| !options.access.deny.is_empty());
+        let grants = (!options.access.deny.is_empty()).then(|| Grants { allow: allow.collect(), ..Grants::default() });
         let job = match self.probe_job(Known {
             reach: targets.peers.values().copied().into_set(),
             grants,

@@ -38,7 +38,7 @@ impl Resolver {
         let mut answer = [0; 1232];
         let length = self.0.recv(&mut answer).ok()?;
         // Each record: a pointer to the name, type, class, time to live, length, and the address.
-        let records = answer[..length].get(question.len()..)?.chunks_exact(16).take(usize::from(answer[7]));
+        let records = answer[..length].get(question.len()..)?.as_chunks::<16>().0.iter().take(usize::from(answer[7]));
         Some(records.map(|record| Ipv4Addr::new(record[12], record[13], record[14], record[15])).collect())
     }
 }

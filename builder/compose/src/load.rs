@@ -80,7 +80,7 @@ fn read_project(reader: &mut Reader, options: &Options) -> Result<Project, Error
         }
         match variant(reader, &files[0], environment) {
             Ok(file) => files.push(own_file.insert(file).clone()),
-            Err(file) => missing = Some((environment, file)).filter(|_| environment != PRODUCTION),
+            Err(file) => missing = (environment != PRODUCTION).then_some((environment, file)),
         }
     }
     files.extend(variant(reader, &files[0], "preview").ok().filter(|_| options.is_preview));

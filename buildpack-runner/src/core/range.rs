@@ -52,7 +52,7 @@ impl Range {
             }
             intervals.extend(all.0);
         }
-        Some(Range(intervals)).filter(|_| !text.trim().is_empty())
+        (!text.trim().is_empty()).then_some(Range(intervals))
     }
 
     fn term(operator: &str, version: &str, dialect: Dialect) -> Option<Range> {

@@ -142,7 +142,7 @@ fn share_app(controller: &Controller, app: &AppId) -> Result<(), ApiError> {
             let change = Change::new().with(|txn| txn.if_unchanged(&RELEASE_ROWS.key(&[&row.id]), row.revision));
             Ok((bases::write(store, change, &row.value.own, previous.as_ref())?, true))
         })?;
-        previous = Some(id).filter(|_| exists).or(previous);
+        previous = exists.then_some(id).or(previous);
     }
     garbage::remove_bases(controller, app)
 }

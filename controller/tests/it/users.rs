@@ -309,7 +309,7 @@ fn routers_get_the_credentials_of_logins_only_while_those_work() {
     let published = || {
         assert!(api::barrier::wait(&world.client).is_empty());
         let of_kim = |row| {
-            if let LoginRow::Credential(one) = row { Some(one.grant.role).filter(|_| one.name == "kim") } else { None }
+            if let LoginRow::Credential(one) = row { (one.name == "kim").then_some(one.grant.role) } else { None }
         };
         LOGINS.select(&world.store, |row| of_kim(row.value)).unwrap()
     };

@@ -138,7 +138,7 @@ impl Screen {
 
     fn row(&self, row: u16) -> Vec<Run> {
         let screen = self.parser.screen();
-        let cursor = Some(screen.cursor_position()).filter(|_| !screen.hide_cursor() && screen.scrollback() == 0);
+        let cursor = (!screen.hide_cursor() && screen.scrollback() == 0).then(|| screen.cursor_position());
         let cells = (0..self.size().1).filter_map(|column| Some((column, screen.cell(row, column)?)));
         let mut runs: Vec<Run> = Vec::new();
         for (column, cell) in cells.filter(|(_, cell)| !cell.is_wide_continuation()) {

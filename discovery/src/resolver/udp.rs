@@ -87,7 +87,7 @@ impl Server {
         let retry = (!self.held.is_empty()).then_some(HOLD_RETRY);
         let next = self.forwards.iter().map(|forward| forward.deadline.since(now)).chain(retry).min();
         // The shutdown's descriptor stays readable, so it cannot be polled while the server lingers.
-        let shutdown = Some(self.shutdown.as_fd()).filter(|_| !is_lingering);
+        let shutdown = (!is_lingering).then(|| self.shutdown.as_fd());
         let longest = if is_lingering { SHUTDOWN_CHECK } else { Duration::MAX };
         let sleep = next.unwrap_or(longest).min(longest).as_micros().div_ceil(1000);
         let timeout = PollTimeout::from(u16::try_from(sleep).unwrap_or(u16::MAX));

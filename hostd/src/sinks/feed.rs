@@ -67,7 +67,7 @@ impl Feed {
         let text = os::file::read_if_exists(&file).ok().flatten();
         let saved: Option<Positions> = text.and_then(|text| serde_json::from_slice(&text).ok());
         let sources = BTreeMap::new();
-        let save_at = Some(Instant::START).filter(|_| saved.is_none());
+        let save_at = saved.is_none().then_some(Instant::START);
         let mut feed = Feed {
             host: host.clone(),
             app,

@@ -287,7 +287,6 @@ fn handshake(
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read as _, Write as _};
     use std::os::unix::net::{UnixListener, UnixStream};
     use std::path::Path;
 

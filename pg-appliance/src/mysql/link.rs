@@ -50,8 +50,10 @@ impl Packet {
         let mut header = [0; 4];
         input.read_exact(&mut header)?;
         let length = u32::from_le_bytes([header[0], header[1], header[2], 0]) as usize;
-        let mut payload =
-            vec![0; Some(length).filter(|_| length <= PACKET_BYTES_MAX).ok_or(io::ErrorKind::InvalidData)?];
+        if length > PACKET_BYTES_MAX {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut payload = vec![0; length];
         input.read_exact(&mut payload).map(|()| Packet { sequence: header[3], payload })
     }
 

@@ -57,12 +57,10 @@ impl Guard {
         }
         if policy.breaker.is_some_and(|most| self.failures.load(Relaxed) >= most) {
             let next = |trial| (trial <= now.nanos()).then(|| now.after(BREAKER_PAUSE).nanos());
-            self.trial.fetch_update(Relaxed, Relaxed, next).map_err(|_| Refusal::CircuitOpen)?;
+            self.trial.try_update(Relaxed, Relaxed, next).map_err(|_| Refusal::CircuitOpen)?;
         }
         if let Some(most) = policy.concurrency {
-            self.in_flight
-                .fetch_update(Relaxed, Relaxed, |n| (n < most).then_some(n + 1))
-                .map_err(|_| Refusal::Busy)?;
+            self.in_flight.try_update(Relaxed, Relaxed, |n| (n < most).then_some(n + 1)).map_err(|_| Refusal::Busy)?;
         }
         Ok(())
     }

@@ -119,7 +119,7 @@ impl View {
         let apps = state.apps.iter().map(|(name, app)| {
             let served = Served { code: app.code, mark: app.mark, files: app.files.clone(), keys: app.keys.clone() };
             let view = AppView {
-                served: Some(served).filter(|_| !state.is_host_away),
+                served: (!state.is_host_away).then_some(served),
                 rows: app.rows.clone().filter(|_| !state.is_host_away).map(|(_, marks)| marks),
                 settings: app.settings.iter().map(|index| SETTINGS[*index].on).collect(),
                 access: Access {

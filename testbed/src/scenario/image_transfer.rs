@@ -76,7 +76,7 @@ fn counters(laptop: &Laptop) -> Traffic {
 /// Data that cannot be compressed.
 fn noise(rng: &mut Rng, bytes: usize) -> Vec<u8> {
     let mut data = vec![0; bytes];
-    data.chunks_exact_mut(8).for_each(|chunk| chunk.copy_from_slice(&rng.next_u64().to_le_bytes()));
+    data.as_chunks_mut().0.fill_with(|| rng.next_u64().to_le_bytes());
     data
 }
 

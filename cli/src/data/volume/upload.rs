@@ -60,7 +60,7 @@ impl Read for Upload {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let count = self.content.read(out).map_err(|error| {
             let kind = error.kind();
-            self.failure = Some(error).filter(|_| kind != io::ErrorKind::Interrupted);
+            self.failure = (kind != io::ErrorKind::Interrupted).then_some(error);
             kind
         })?;
         self.bytes += count as u64;

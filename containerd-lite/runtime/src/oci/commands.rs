@@ -25,7 +25,6 @@ use super::{OciError, console, exec, group, hooks, journal, kernel, observe, tem
 const SIGNALED_BASE: i32 = 128;
 
 /// Run one command line, given without the program's name. The caller must be single-threaded.
-#[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
     let (given, rest) = match parse(words, &[GLOBAL], 0) {
         Ok(parsed) => parsed,

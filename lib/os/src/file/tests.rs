@@ -30,7 +30,7 @@ fn threads_that_replace_one_file_leave_it_whole() {
     let dir = testkit::TempDir::new("os-race");
     let path = dir.path().join("state");
     std::thread::scope(|scope| {
-        for fill in [b'a', b'b', b'c'] {
+        for fill in *b"abc" {
             let path = &path;
             scope.spawn(move || {
                 for size in 1..50 {

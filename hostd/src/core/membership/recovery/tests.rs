@@ -87,7 +87,7 @@ fn simulate(seed: u64, checks_names: bool) -> Result<(), String> {
             }
         }
         let at = rng.index(count);
-        let Ok(Decision::Lead { kept, .. }) = world.recover(at, Some(&named).filter(|_| checks_names)) else {
+        let Ok(Decision::Lead { kept, .. }) = world.recover(at, checks_names.then_some(&named)) else {
             continue;
         };
         if let Some(first) = leader.replace(at) {
