@@ -5,11 +5,11 @@ use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 
 use netlink_sys::Socket;
-use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
+use nix::libc::{NETLINK_NETFILTER, NETLINK_ROUTE};
 
 use crate::error::NetError;
 use crate::limits::{EVENTS_PER_TICK_MAX, NFT_REPLY_BYTES};
-use crate::nft::messages;
+use crate::nft::{messages, receive};
 
 /// `RTNLGRP_LINK`, `NEIGH`, `IPV4_IFADDR`, `IPV4_ROUTE` and `IPV4_NETCONF`.
 const GROUPS: [u32; 5] = [1, 3, 5, 7, 24];
@@ -38,10 +38,10 @@ pub(crate) struct Events {
 impl Events {
     pub(crate) fn open() -> Result<Events, NetError> {
         let open = |protocol, groups: &[u32]| {
-            let mut socket = Socket::new(protocol)?;
+            let socket = Socket::new(protocol)?;
             socket.bind_auto()?;
             groups.iter().try_for_each(|group| socket.add_membership(*group))?;
-            socket.set_non_blocking(true)?;
+            socket.set_nonblocking(true)?;
             Ok(socket)
         };
         let failed =
@@ -49,7 +49,7 @@ impl Events {
         Ok(Events {
             socket: open(NETLINK_ROUTE, &GROUPS).map_err(failed)?,
             ruleset: open(NETLINK_NETFILTER, &[NFNLGRP_NFTABLES]).map_err(failed)?,
-            buffer: Vec::with_capacity(NFT_REPLY_BYTES),
+            buffer: vec![0; NFT_REPLY_BYTES],
         })
     }
 
@@ -60,23 +60,23 @@ impl Events {
 
     /// Discard the pending notifications about the ruleset. Returns whether there were any, or some were lost.
     pub(crate) fn drain_ruleset(&mut self) -> bool {
-        let mut has_next = || {
-            self.buffer.clear();
-            !self.ruleset.recv(&mut self.buffer, 0).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
-        };
+        let mut has_next =
+            || !receive(&self.ruleset, &mut self.buffer).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
         (0..EVENTS_PER_TICK_MAX).take_while(|_| has_next()).count() > 0
     }
 
     /// Add the pending notifications to `changes`. ARP entries count only on the links `own`: others change all the time.
     pub(crate) fn drain(&mut self, own: &[u32], changes: &mut Changes) {
         for _ in 0..EVENTS_PER_TICK_MAX {
-            self.buffer.clear();
-            match self.socket.recv(&mut self.buffer, 0) {
-                Ok(_) => {}
+            let datagram = match receive(&self.socket, &mut self.buffer) {
+                Ok(datagram) => datagram,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                Err(_) => *changes = Changes { any: true, all_links: true, links: BTreeSet::new() },
-            }
-            for message in messages(&self.buffer) {
+                Err(_) => {
+                    *changes = Changes { any: true, all_links: true, links: BTreeSet::new() };
+                    continue;
+                }
+            };
+            for message in messages(datagram) {
                 // Messages about links and neighbours both begin with the family, and have the index at offset 4.
                 let Some(&[family, _, _, _, a, b, c, d]) = message.payload().first_chunk::<8>() else { continue };
                 let index = u32::from_ne_bytes([a, b, c, d]);

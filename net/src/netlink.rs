@@ -27,7 +27,7 @@ use netlink_packet_route::route::{
 use nix::errno::Errno;
 use rtnetlink::{
     Handle, LinkBridge, LinkBridgePort, LinkGetRequest, LinkMessageBuilder, LinkUnspec, LinkVeth, LinkVxlan,
-    LinkWireguard, RouteMessageBuilder,
+    LinkWireguard, NeighbourMessageBuilder, RouteMessageBuilder,
 };
 use stdx::IntoTree as _;
 use tokio::runtime::{Builder, Runtime};
@@ -178,18 +178,18 @@ impl Netlink {
 
     /// Every interface.
     pub(crate) fn links(&self) -> Result<Vec<Link>, NetError> {
-        let found: Vec<LinkMessage> = self.wait("list", "links", self.handle.link().get().execute().try_collect())?;
+        let found: Vec<LinkMessage> = self.wait("list", "links", self.handle.link().dump().execute().try_collect())?;
         Ok(found.into_iter().map(link).collect())
     }
 
     /// The interface of that name.
     pub(crate) fn link(&self, name: &str) -> Result<Option<Link>, NetError> {
-        self.one(name, self.handle.link().get().match_name(name.to_owned()))
+        self.one(name, self.handle.link().dump().match_name(name.to_owned()))
     }
 
     /// The interface with that index. Listing all is slow with many jobs: the kernel returns 13 KB for each.
     pub(crate) fn link_at(&self, index: u32) -> Result<Option<Link>, NetError> {
-        self.one(index, self.handle.link().get().match_index(index))
+        self.one(index, self.handle.link().dump().match_ifindex(index))
     }
 
     fn one(&self, subject: impl Display, request: LinkGetRequest) -> Result<Option<Link>, NetError> {
@@ -202,8 +202,7 @@ impl Netlink {
 
     /// Every IPv4 address.
     pub(crate) fn addresses(&self) -> Result<Vec<Address>, NetError> {
-        let mut request = self.handle.address().get();
-        request.message_mut().header.family = AddressFamily::Inet;
+        let request = self.handle.address().dump().match_family(AddressFamily::Inet);
         let found: Vec<_> = self.wait("list", "addresses", request.execute().try_collect())?;
         let known = found.into_iter().filter_map(|message| {
             let local = message.attributes.iter().find_map(|attribute| match attribute {
@@ -215,11 +214,17 @@ impl Netlink {
         Ok(known.collect())
     }
 
+    fn route_table(&self) -> Result<Vec<RouteMessage>, NetError> {
+        self.wait(
+            "list",
+            "routes",
+            self.handle.route().dump().match_family(AddressFamily::Inet).execute().try_collect(),
+        )
+    }
+
     /// The IPv4 routes of all tables.
     pub(crate) fn routes(&self) -> Result<Vec<AnyRoute>, NetError> {
-        let every = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        let found: Vec<RouteMessage> =
-            self.wait("list", "routes", self.handle.route().get(every).execute().try_collect())?;
+        let found = self.route_table()?;
         let read = |message: RouteMessage| {
             let prefix = message.header.destination_prefix_length;
             let mut route = AnyRoute {
@@ -246,9 +251,7 @@ impl Netlink {
 
     /// The interface of the preferred default route.
     pub(crate) fn default_route(&self) -> Result<Option<u32>, NetError> {
-        let every = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        let found: Vec<RouteMessage> =
-            self.wait("list", "routes", self.handle.route().get(every).execute().try_collect())?;
+        let found = self.route_table()?;
         let default = found.iter().filter(|route| route.header.destination_prefix_length == 0).filter_map(|route| {
             let metric = route.attributes.iter().find_map(|attribute| match attribute {
                 RouteAttribute::Priority(metric) => Some(*metric),
@@ -272,6 +275,7 @@ impl Netlink {
     /// A bridge that floods nothing by itself and forgets nothing.
     pub(crate) fn add_bridge(&self, name: &str, mac: Mac, mtu: u32) -> Result<(), NetError> {
         let message = LinkBridge::new(name)
+            .up()
             .stp_state(BridgeStpState::Disabled)
             .mcast_snooping(false)
             .address(mac.to_vec())
@@ -297,9 +301,7 @@ impl Netlink {
 
     /// The routes to other hosts on which this one sends its own packets as one of `own`.
     pub(crate) fn routes_of(&self, own: &[Ipv4Addr]) -> Result<Vec<Route>, NetError> {
-        let every = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        let found: Vec<RouteMessage> =
-            self.wait("list", "routes", self.handle.route().get(every).execute().try_collect())?;
+        let found = self.route_table()?;
         let known = found.into_iter().filter(|route| route.header.table == RouteHeader::RT_TABLE_MAIN);
         let read = |route: RouteMessage| {
             let (mut link, mut to, mut host, mut source) = (None, None, None, None);
@@ -334,7 +336,7 @@ impl Netlink {
         if route.mtu > 0 {
             message.attributes.push(RouteAttribute::Metrics(vec![RouteMetric::Mtu(route.mtu)]));
         }
-        self.wait("add route", route.to, self.handle.route().add(message).replace().execute())
+        self.wait("add route", route.to, self.handle.route().replace(message).execute())
     }
 
     /// Fine when it is gone.
@@ -347,10 +349,9 @@ impl Netlink {
 
     /// Add the entries for another host's overlay endpoint. Idempotent.
     pub(crate) fn add_end(&self, end: FarEnd, host: Ipv4Addr) -> Result<(), NetError> {
-        let neighbours = self.handle.neighbours();
-        let entry =
-            neighbours.add_bridge(end.link, &end.mac).destination(host.into()).flags(NeighbourFlags::Own).replace();
-        let neighbour = neighbours.add(end.link, end.address.into()).link_layer_address(&end.mac).replace();
+        let entry = forwarding_entry(end.link, end.mac).destination(host.into()).flags(NeighbourFlags::Own);
+        let entry = self.handle.neighbour().replace(entry.build());
+        let neighbour = self.handle.neighbour().replace(arp_entry(end.link, end.address, end.mac));
         let batch = try_join(
             named("add forwarding entry to", host, entry.execute()),
             named("add neighbour", end.address, neighbour.execute()),
@@ -359,8 +360,7 @@ impl Netlink {
     }
 
     fn neighbour_table(&self, family: AddressFamily) -> Result<Vec<NeighbourMessage>, NetError> {
-        let mut request = self.handle.neighbours().get();
-        request.message_mut().header.family = family;
+        let request = self.handle.neighbour().dump().match_family(family);
         self.wait("list", "neighbours", request.execute().try_collect())
     }
 
@@ -378,37 +378,37 @@ impl Netlink {
 
     /// Make a link a port of the bridge.
     pub(crate) fn set_controller(&self, link: &Link, bridge: u32) -> Result<(), NetError> {
-        let message = LinkUnspec::new_with_index(link.index).controller(bridge).build();
+        let message = LinkUnspec::new_with_ifindex(link.index).controller(bridge).build();
         self.wait("put on the bridge", &link.name, self.handle.link().change(message).execute())
     }
 
     /// The route that the kernel adds by itself with the bridge's address.
     pub(crate) fn add_subnet_route(&self, link: u32, subnet: Subnet) -> Result<(), NetError> {
-        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static()
             .destination_prefix(subnet.base(), subnet.prefix())
             .output_interface(link)
             .pref_source(subnet.gateway())
             .scope(RouteScope::Link)
             .protocol(RouteProtocol::Kernel);
-        self.wait("add route", subnet, self.handle.route().add(route.build()).replace().execute())
+        self.wait("add route", subnet, self.handle.route().replace(route.build()).execute())
     }
 
     /// Give packets to a loopback address another source address. Idempotent.
     pub(crate) fn set_local_source(&self, to: Ipv4Addr, source: Ipv4Addr) -> Result<(), NetError> {
         const LOOPBACK_INDEX: u32 = 1;
-        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static()
             .destination_prefix(to, 32)
             .output_interface(LOOPBACK_INDEX)
             .pref_source(source)
             .kind(RouteType::Local)
             .scope(RouteScope::Host)
             .table_id(nix::libc::RT_TABLE_LOCAL.into());
-        self.wait("add route", to, self.handle.route().add(route.build()).replace().execute())
+        self.wait("add route", to, self.handle.route().replace(route.build()).execute())
     }
 
     /// Route one address to a link that has no address of its own.
     pub(crate) fn add_host_route(&self, link: u32, to: Ipv4Addr) -> Result<(), NetError> {
-        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static()
             .destination_prefix(to, 32)
             .output_interface(link)
             .scope(RouteScope::Link);
@@ -423,7 +423,7 @@ impl Netlink {
         entry.header.ifindex = end.link;
         entry.header.flags = NeighbourFlags::Own;
         entry.attributes.push(NeighbourAttribute::LinkLayerAddress(end.mac.to_vec()));
-        match self.wait("remove forwarding entry of", end.address, self.handle.neighbours().del(entry).execute()) {
+        match self.wait("remove forwarding entry of", end.address, self.handle.neighbour().del(entry).execute()) {
             Err(error) if is(&error, &[Errno::ENOENT]) => Ok(()),
             result => result,
         }
@@ -442,7 +442,7 @@ impl Netlink {
             .address(wire.mac.to_vec())
             .mtu(wire.mtu)
             .controller(wire.bridge)
-            .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
+            .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)]))
             .build();
         self.wait("add veth", wire.name, self.handle.link().add(message).execute())
     }
@@ -460,15 +460,11 @@ impl Netlink {
             InfoBridgePort::BroadcastFlood(false),
         ];
         let seal = flags.into_iter().fold(LinkBridgePort::new(index), |message, flag| message.append_info_data(flag));
-        let raise = LinkUnspec::new_with_index(index).alias(alias).up();
-        let neighbours = self.handle.neighbours();
-        let entry = neighbours
-            .add_bridge(index, &job_mac)
-            // `Noarp` is a static entry; `Permanent` would make the address the bridge's own.
-            .state(NeighbourState::Noarp)
-            .flags(NeighbourFlags::Controller)
-            .replace();
-        let neighbour = neighbours.add(bridge, job.into()).link_layer_address(&job_mac).replace();
+        let raise = LinkUnspec::new_with_ifindex(index).alias(alias).up();
+        // `NoArp` is a static entry; `Permanent` would make the address the bridge's own.
+        let entry = forwarding_entry(index, job_mac).state(NeighbourState::NoArp).flags(NeighbourFlags::Controller);
+        let entry = self.handle.neighbour().replace(entry.build());
+        let neighbour = self.handle.neighbour().replace(arp_entry(bridge, job, job_mac));
         let batch = try_join5(
             named("seal bridge port", name, self.handle.link().change(seal.build()).execute()),
             self.without_link_local(index, name),
@@ -482,8 +478,8 @@ impl Netlink {
     /// In the job's namespace: bring up loopback and configure the job's end of the veth pair.
     pub(crate) fn set_inside(&self, inside: Inside) -> Result<(), NetError> {
         let Inside { address, prefix, gateway, gateway_mac } = inside;
-        let raise = |index| self.handle.link().change(LinkUnspec::new_with_index(index).up().build()).execute();
-        let found = self.handle.link().get().match_name(JOB_LINK.to_owned()).execute();
+        let raise = |index| self.handle.link().change(LinkUnspec::new_with_ifindex(index).up().build()).execute();
+        let found = self.handle.link().dump().match_name(JOB_LINK.to_owned()).execute();
         let first = try_join(
             named("raise", "lo", raise(LOOPBACK_INDEX)),
             named("find link", JOB_LINK, found.try_collect::<Vec<LinkMessage>>()),
@@ -492,11 +488,12 @@ impl Netlink {
         let index = links.first().map_or(0, |link| link.header.index);
 
         // The gateway is a neighbour by decree, not by address: hence `onlink`.
-        let route = RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).output_interface(index).onlink().build();
-        let neighbour = self.handle.neighbours().add(index, gateway.into()).link_layer_address(&gateway_mac).replace();
+        let route =
+            RouteMessageBuilder::<Ipv4Addr>::new_static().gateway(gateway).output_interface(index).onlink().build();
+        let neighbour = self.handle.neighbour().replace(arp_entry(index, gateway, gateway_mac));
         let batch = try_join5(
             self.without_link_local(index, JOB_LINK),
-            named("add address", address, self.handle.address().add(index, address.into(), prefix).replace().execute()),
+            named("add address", address, self.handle.address().replace_ip(index, address.into(), prefix).execute()),
             named("raise", JOB_LINK, raise(index)),
             named("add neighbour", gateway, neighbour.execute()),
             named("add default route", gateway, self.handle.route().add(route).execute()),
@@ -508,7 +505,7 @@ impl Netlink {
     async fn without_link_local(&self, index: u32, name: &str) -> Result<(), NetError> {
         let none = AfSpecUnspec::Inet6(vec![AfSpecInet6::AddrGenMode(In6AddrGenMode::None)]);
         let message =
-            LinkUnspec::new_with_index(index).append_extra_attribute(LinkAttribute::AfSpecUnspec(vec![none])).build();
+            LinkUnspec::new_with_ifindex(index).append_attribute(LinkAttribute::AfSpecUnspec(vec![none])).build();
         match named("set address mode of", name, self.handle.link().change(message).execute()).await {
             // A kernel without IPv6 makes no such address.
             Err(error) if is(&error, &[Errno::EAFNOSUPPORT, Errno::EOPNOTSUPP]) => Ok(()),
@@ -517,35 +514,35 @@ impl Netlink {
     }
 
     pub(crate) fn raise(&self, index: u32, name: &str) -> Result<(), NetError> {
-        let message = LinkUnspec::new_with_index(index).up().build();
+        let message = LinkUnspec::new_with_ifindex(index).up().build();
         self.wait("raise", name, self.handle.link().change(message).execute())
     }
 
     pub(crate) fn lower(&self, index: u32, name: &str) -> Result<(), NetError> {
-        let message = LinkUnspec::new_with_index(index).down().build();
+        let message = LinkUnspec::new_with_ifindex(index).down().build();
         self.wait("bring down", name, self.handle.link().change(message).execute())
     }
 
     pub(crate) fn set_mtu(&self, index: u32, name: &str, mtu: u32) -> Result<(), NetError> {
-        let message = LinkUnspec::new_with_index(index).mtu(mtu).build();
+        let message = LinkUnspec::new_with_ifindex(index).mtu(mtu).build();
         self.wait("set MTU of", name, self.handle.link().change(message).execute())
     }
 
     pub(crate) fn set_alias(&self, index: u32, name: &str, alias: &str) -> Result<(), NetError> {
-        let message = LinkUnspec::new_with_index(index).alias(alias).build();
+        let message = LinkUnspec::new_with_ifindex(index).alias(alias).build();
         self.wait("set alias of", name, self.handle.link().change(message).execute())
     }
 
     /// Correct the MAC address and MTU of an adopted bridge.
     pub(crate) fn set_mac_and_mtu(&self, index: u32, name: &str, mac: Mac, mtu: u32) -> Result<(), NetError> {
-        let message = LinkUnspec::new_with_index(index).address(mac.to_vec()).mtu(mtu).build();
+        let message = LinkUnspec::new_with_ifindex(index).address(mac.to_vec()).mtu(mtu).build();
         self.wait("set address and MTU of", name, self.handle.link().change(message).execute())
     }
 
     /// Remove the interface; fine when it is gone.
     pub(crate) fn remove(&self, name: &str) -> Result<(), NetError> {
         let message = LinkUnspec::new_with_name(name).build();
-        match self.wait("remove link", name, self.handle.link().del_with_message(message).execute()) {
+        match self.wait("remove link", name, self.handle.link().del(message).execute()) {
             Err(error) if is(&error, &[Errno::ENODEV]) => Ok(()),
             result => result,
         }
@@ -553,7 +550,7 @@ impl Netlink {
 
     /// Remove the interface of that index; fine when it is gone.
     pub(crate) fn remove_index(&self, index: u32) -> Result<(), NetError> {
-        match self.wait("remove link", index, self.handle.link().del(index).execute()) {
+        match self.wait("remove link", index, self.handle.link().del_ifindex(index).execute()) {
             Err(error) if is(&error, &[Errno::ENODEV]) => Ok(()),
             result => result,
         }
@@ -561,7 +558,7 @@ impl Netlink {
 
     /// Put the address on the interface; fine when it is there.
     pub(crate) fn add_address(&self, index: u32, address: Ipv4Addr, prefix: u8) -> Result<(), NetError> {
-        let request = self.handle.address().add(index, address.into(), prefix).replace();
+        let request = self.handle.address().replace_ip(index, address.into(), prefix);
         self.wait("add address", format_args!("{address}/{prefix}"), request.execute())
     }
 
@@ -570,7 +567,7 @@ impl Netlink {
         message.header.family = AddressFamily::Inet;
         message.header.ifindex = index;
         message.attributes.push(NeighbourAttribute::Destination(NeighbourAddress::Inet(address)));
-        match self.wait("remove neighbour", address, self.handle.neighbours().del(message).execute()) {
+        match self.wait("remove neighbour", address, self.handle.neighbour().del(message).execute()) {
             Err(error) if is(&error, &[Errno::ENOENT, Errno::ENODEV, Errno::ENXIO]) => Ok(()),
             result => result,
         }
@@ -578,8 +575,16 @@ impl Netlink {
 }
 
 fn to(route: Route) -> RouteMessageBuilder<Ipv4Addr> {
-    let to = RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(route.to.base(), route.to.prefix());
+    let to = RouteMessageBuilder::<Ipv4Addr>::new_static().destination_prefix(route.to.base(), route.to.prefix());
     to.output_interface(route.link).priority(route.metric)
+}
+
+fn forwarding_entry(link: u32, mac: Mac) -> NeighbourMessageBuilder {
+    NeighbourMessageBuilder::new().family(AddressFamily::Bridge).ifindex(link).link_layer_address(&mac)
+}
+
+fn arp_entry(link: u32, address: Ipv4Addr, mac: Mac) -> NeighbourMessage {
+    NeighbourMessageBuilder::new().ifindex(link).destination(address.into()).link_layer_address(&mac).build()
 }
 
 /// Add the operation and its subject to a request's error.
@@ -652,10 +657,6 @@ fn neighbour(entry: &NeighbourMessage) -> Option<(Mac, Option<Ipv4Addr>)> {
         match attribute {
             NeighbourAttribute::LinkLayerAddress(bytes) => mac = Mac::try_from(bytes.as_slice()).ok(),
             NeighbourAttribute::Destination(NeighbourAddress::Inet(found)) => address = Some(*found),
-            // In the bridge family the packet crate leaves the address undecoded.
-            NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
-                address = <[u8; 4]>::try_from(bytes.as_slice()).ok().map(Ipv4Addr::from);
-            }
             _ => {}
         }
     }

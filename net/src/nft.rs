@@ -14,7 +14,8 @@ use netlink_packet_netfilter::nftables::{
 };
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
+use netlink_sys::{Socket, SocketAddr};
+use nix::libc::NETLINK_NETFILTER;
 use nix::sys::socket::{
     setsockopt,
     sockopt::{ReceiveTimeout, SndBufForce},
@@ -32,7 +33,7 @@ use crate::limits::{NETLINK_WAIT, NFT_REPLY_BYTES};
 mod read;
 mod trace;
 
-pub(crate) use read::{Family, Reader, TableInfo, messages};
+pub(crate) use read::{Family, Reader, TableInfo, messages, receive};
 pub(crate) use trace::{Dropped, Tracer};
 
 // Constants from linux/netfilter.h and linux/netfilter/nf_tables.h that the packet crate lacks.
@@ -117,7 +118,7 @@ pub(crate) fn edit_foreign(table: &TableInfo, chain: &str, owner: &str, plan: &P
 }
 
 fn socket() -> io::Result<Socket> {
-    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+    let socket = Socket::new(NETLINK_NETFILTER)?;
     socket.bind_auto()?;
     let wait = TimeVal::seconds(i64::try_from(NETLINK_WAIT.as_secs()).unwrap_or(i64::MAX));
     setsockopt(&socket, ReceiveTimeout, &wait)?;
@@ -134,10 +135,9 @@ fn commit(socket: &Socket, messages: Vec<Message>) -> Result<(), (usize, io::Err
     let _ = setsockopt(socket, SndBufForce, &(batch.len() + NFT_REPLY_BYTES));
     socket.send_to(&batch, &SocketAddr::new(0, 0), 0).map_err(whole)?;
     let mut first_refused: Option<(u32, io::Error)> = None;
+    let mut buffer = vec![0; NFT_REPLY_BYTES];
     loop {
-        let mut bytes = Vec::with_capacity(NFT_REPLY_BYTES);
-        socket.recv(&mut bytes, 0).map_err(whole)?;
-        let mut rest = bytes.as_slice();
+        let mut rest = receive(socket, &mut buffer).map_err(whole)?;
         while !rest.is_empty() {
             let message = NetlinkMessage::<NetfilterMessage>::deserialize(rest)
                 .map_err(|error| whole(io::Error::new(io::ErrorKind::InvalidData, error)))?;

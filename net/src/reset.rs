@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use netlink_sys::{Socket, protocols::NETLINK_SOCK_DIAG};
+use netlink_sys::Socket;
+use nix::libc::NETLINK_SOCK_DIAG;
 use nix::unistd::Pid;
 
 use crate::error::NetError;

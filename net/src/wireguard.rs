@@ -16,7 +16,8 @@ use netlink_packet_wireguard::{
     WireguardAttribute as Attribute, WireguardCmd, WireguardMessage, WireguardPeer,
     WireguardPeerAttribute as PeerAttribute, WireguardPeerFlags,
 };
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_GENERIC};
+use netlink_sys::{Socket, SocketAddr};
+use nix::libc::NETLINK_GENERIC;
 use nix::sys::socket::{setsockopt, sockopt::ReceiveTimeout};
 use nix::sys::time::{TimeVal, TimeValLike};
 
@@ -24,7 +25,7 @@ use crate::core::subnet::Subnet;
 use crate::core::tunnel::{KernelPeer, PeerChange, PrivateKey, PublicKey};
 use crate::error::NetError;
 use crate::limits::{KEEPALIVE_SECONDS, NETLINK_WAIT, NFT_REPLY_BYTES, PEERS_PER_MESSAGE};
-use crate::nft::messages;
+use crate::nft::{messages, receive};
 
 /// Whether the kernel has WireGuard. Its module is loaded if necessary.
 #[must_use]
@@ -51,7 +52,7 @@ pub(crate) struct Wireguard {
 impl Wireguard {
     pub(crate) fn open() -> Result<Wireguard, NetError> {
         let open = || -> io::Result<Option<Wireguard>> {
-            let mut socket = Socket::new(NETLINK_GENERIC)?;
+            let socket = Socket::new(NETLINK_GENERIC)?;
             socket.bind_auto()?;
             setsockopt(&socket, ReceiveTimeout, &TimeVal::seconds(NETLINK_WAIT.as_secs().cast_signed()))?;
             let nlas = vec![GenlCtrlAttrs::FamilyName(WireguardMessage::family_name().to_owned())];
@@ -120,13 +121,9 @@ where
     request.serialize(&mut bytes);
     socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
     let mut replies = Vec::new();
+    let mut buffer = vec![0; NFT_REPLY_BYTES];
     loop {
-        let mut bytes = Vec::with_capacity(NFT_REPLY_BYTES);
-        match socket.recv(&mut bytes, 0) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            received => received?,
-        };
-        for message in messages(&bytes) {
+        for message in messages(receive(socket, &mut buffer)?) {
             if matches!(message.message_type(), NLMSG_ERROR | NLMSG_DONE) {
                 return match message.payload().first_chunk().map_or(0, |code| i32::from_ne_bytes(*code)) {
                     0 => Ok(replies),

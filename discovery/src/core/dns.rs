@@ -11,9 +11,8 @@
 //! Other names under `.internal` are forwarded, since clouds and companies name their machines there. Every name under one of the
 //! cluster's services is answered locally, even while the service has no instance.
 //!
-//! Queries are parsed here rather than by the packet crate, which writes the replies: a foreign name must be forwarded whatever
-//! its type, an unknown type has a correct answer too, and the crate (0.13) reads the EDNS version and extended code from the
-//! wrong bits.
+//! Queries are parsed here rather than by the packet crate, which writes the replies: a foreign name must be forwarded even if
+//! the crate would refuse one of the query's records.
 
 use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeMap;

@@ -45,6 +45,12 @@ pub(crate) struct TableInfo {
     pub(crate) is_editable: bool,
 }
 
+/// The next datagram, cut to the size of `buffer`.
+pub(crate) fn receive<'a>(socket: &Socket, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
+    let length = socket.recv(buffer, 0)?;
+    Ok(&buffer[..length])
+}
+
 /// The netlink messages in a datagram.
 pub(crate) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = NetlinkBuffer<&[u8]>> {
     std::iter::from_fn(move || {
@@ -68,11 +74,7 @@ fn failed(source: io::Error) -> NetError {
 
 impl Reader {
     pub(crate) fn open() -> Result<Reader, NetError> {
-        Ok(Reader {
-            socket: super::socket().map_err(failed)?,
-            sequence: 0,
-            buffer: Vec::with_capacity(NFT_REPLY_BYTES),
-        })
+        Ok(Reader { socket: super::socket().map_err(failed)?, sequence: 0, buffer: vec![0; NFT_REPLY_BYTES] })
     }
 
     /// The attributes of each reply; none if the object does not exist. `names` become attributes 1, 2 and so on.
@@ -95,12 +97,8 @@ impl Reader {
         self.socket.send_to(&request, &SocketAddr::new(0, 0), 0).map_err(failed)?;
         let mut replies = Vec::new();
         loop {
-            self.buffer.clear();
-            match self.socket.recv(&mut self.buffer, 0) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                received => received.map_err(failed)?,
-            };
-            for message in messages(&self.buffer).filter(|message| message.sequence_number() == self.sequence) {
+            let datagram = receive(&self.socket, &mut self.buffer).map_err(failed)?;
+            for message in messages(datagram).filter(|message| message.sequence_number() == self.sequence) {
                 let (head, attributes) = message.payload().split_first_chunk::<4>().unwrap_or((&[0; 4], &[]));
                 if matches!(message.message_type(), NLMSG_ERROR | NLMSG_DONE) {
                     return match i32::from_ne_bytes(*head).saturating_neg() {

@@ -47,7 +47,7 @@ impl Tracer {
     pub(crate) fn start(name: &str, selectors: &[Vec<Match>]) -> io::Result<Tracer> {
         let events = super::socket()?;
         events.add_membership(NFNLGRP_NFTRACE)?;
-        events.set_non_blocking(true)?;
+        events.set_nonblocking(true)?;
         // Where this is not permitted, the default size holds the first packets.
         let _ = setsockopt(&events, RcvBufForce, &TRACE_BUFFER_BYTES);
         let owned = TableAttribute::Other(number(NFTA_TABLE_FLAGS, NFT_TABLE_F_OWNER));
@@ -79,15 +79,16 @@ impl Tracer {
         drop(self.table);
         let mut packets = BTreeMap::new();
         let mut drops = Vec::new();
-        let mut buffer = Vec::with_capacity(NFT_REPLY_BYTES);
+        let mut buffer = vec![0; NFT_REPLY_BYTES];
         // Bounded, because another program may be tracing too.
         for _ in 0..TRACE_BUFFER_BYTES / 128 {
-            buffer.clear();
-            // After an overflow the messages that fitted are still there.
-            if self.events.recv(&mut buffer, 0).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
-                break;
-            }
-            for message in messages(&buffer) {
+            let datagram = match super::receive(&self.events, &mut buffer) {
+                Ok(datagram) => datagram,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                // After an overflow the messages that fitted are still there.
+                Err(_) => continue,
+            };
+            for message in messages(datagram) {
                 let Some(([family, ..], attributes)) = message.payload().split_first_chunk::<4>() else { continue };
                 let Some(step) = ruleset::trace(attributes) else { continue };
                 packets.extend(step.packet.map(|packet| (step.id, packet)));
