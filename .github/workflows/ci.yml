@@ -35,6 +35,9 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - run: script/test ${{ (inputs.all || github.event_name == 'schedule') && '--all' || '' }}
         env:
           # Stack layers get into the cache as hard links, so it is on the file system of the test hosts.

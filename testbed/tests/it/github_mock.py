@@ -140,7 +140,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         except (ConnectionError, ssl.SSLError):
             # git cancels the requests that it no longer needs.
             pass
-        except Exception:
+        except Exception:  # noqa: BLE001 - Any error fails the test.
             state["mismatches"].append(f"{self.command} {self.path}: {traceback.format_exc()[:1500]}")
             self.send(500)
 

@@ -6,6 +6,7 @@ An address with a port is that of a route, through which a reply may never come.
 """
 
 import contextlib
+import itertools
 import json
 import os
 import select
@@ -122,7 +123,7 @@ def audit() -> None:
         "lost_s": max(lost) - min(lost) if lost else 0,
         "of_deposed": len(stale),
         "divergent": len(behind),
-        "outage_s": max(later.acked - ack.acked for ack, later in zip(acks, acks[1:], strict=False)),
+        "outage_s": max(later.acked - ack.acked for ack, later in itertools.pairwise(acks)),
     }
     print(json.dumps(found))
 

@@ -29,7 +29,7 @@ class Handler(BaseHTTPRequestHandler):
         try:
             work()
             status, body = 200, b""
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - The test reads any error from the reply.
             status, body = 500, repr(error).encode()
         self.send_response_only(status)
         self.send_header("Content-Length", str(len(body)))

@@ -67,7 +67,7 @@ class Shop(BaseHTTPRequestHandler):
             try:
                 query()
                 self.reply(500 if random.random() < NOISE else 200)
-            except Exception:
+            except Exception:  # noqa: BLE001 - Any error is a 500, as in a framework.
                 self.reply(500)
 
     def log_message(self, *_):
