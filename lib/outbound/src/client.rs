@@ -84,9 +84,7 @@ impl Client {
             Agent::with_parts(config, connector, SystemResolver)
         };
         let proxied = |url: &String| {
-            let proxy = Proxy::new(url).ok();
-            let proxy = proxy.filter(|proxy| matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https));
-            proxy
+            tunnelling_proxy(url)
                 .map(|proxy| agent(Some(proxy)))
                 .ok_or("expected http[s]://[USER:PASSWORD@]HOST[:PORT]; SOCKS is not supported")
         };
@@ -208,6 +206,22 @@ impl Client {
             None => Ok(&self.direct),
         }
     }
+}
+
+/// The HTTP proxy at a URL. Plain HTTP goes through a tunnel too, so that the proxy's refusal is never taken for the server's response.
+fn tunnelling_proxy(url: &str) -> Option<Proxy> {
+    let given = Proxy::new(url).ok()?;
+    if !matches!(given.protocol(), ProxyProtocol::Http | ProxyProtocol::Https) {
+        return None;
+    }
+    let mut proxy = Proxy::builder(given.protocol()).host(given.host()).port(given.port()).force_tunnel(true);
+    if let Some(user) = given.username() {
+        proxy = proxy.username(user);
+    }
+    if let Some(password) = given.password() {
+        proxy = proxy.password(password);
+    }
+    proxy.build().ok()
 }
 
 fn run(
