@@ -33,8 +33,9 @@ pub(super) fn telling_why<T>(controller: &Client, app: &App, id: &str, open: imp
         while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(LOOK) {
             let Ok(job) = controller.call(&endpoints::JOB, &[app.id.as_str(), id], &()) else { continue };
             let Some(why) = job.reason.filter(|why| job.state == "blocked" && *why != told) else { continue };
-            term::note(&format!("it waits: {why}"));
-            advice(&why).into_iter().for_each(|advice| term::note(&format!("    {advice}")));
+            // One write, so that an interrupt cannot part the reason from its remedy.
+            let remedy = advice(&why).map(|advice| format!("\n    {advice}")).unwrap_or_default();
+            term::note(&format!("it waits: {why}{remedy}"));
             told = why;
         }
     };
