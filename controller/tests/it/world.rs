@@ -322,7 +322,8 @@ pub(crate) fn run_controller(dir: &Path, job: &str, shutdown: &Shutdown) {
 
 /// The binary under test: `SLIPWAY_BIN`, or else the one that Cargo has built beside this test.
 pub(crate) fn binary() -> PathBuf {
-    let beside = || std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("slipway");
+    // A test is at `build/PACKAGE/HASH/out/NAME` in the directory of its profile.
+    let beside = || std::env::current_exe().unwrap().ancestors().nth(5).unwrap().join("slipway");
     existing(std::env::var_os("SLIPWAY_BIN").map_or_else(beside, PathBuf::from))
 }
 

@@ -37,7 +37,8 @@ fn root_package_leaves_a_host_of_another_binary_alone() {
 
 /// The binary that `SLIPWAY_BIN` names, else the one that cargo has built beside this test.
 fn real_binary() -> PathBuf {
-    let beside = || std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("slipway");
+    // A test is at `build/PACKAGE/HASH/out/NAME` in the directory of its profile.
+    let beside = || std::env::current_exe().unwrap().ancestors().nth(5).unwrap().join("slipway");
     let binary = std::env::var_os("SLIPWAY_BIN").map_or_else(beside, PathBuf::from);
     assert!(binary.exists(), "{} is missing: run `cargo build` first", binary.display());
     binary
