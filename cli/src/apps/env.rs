@@ -198,7 +198,7 @@ fn pass_on(context: &Context, controller: &Client, app: &App, options: &DeployOp
 /// Warn if any of the changed variables belongs to a resource or to a project's file.
 fn mind_resources(controller: &Client, app: &App, names: &[&str]) {
     // Only a warning depends on it.
-    let resources = api::move_in::resources_in_use(controller, app.id.as_str()).unwrap_or_default();
+    let resources = api::resources::in_use(controller, app.id.as_str()).unwrap_or_default();
     appspec::next_release::managed_warnings(names, &resources).for_each(|warning| term::note(&warning));
     let is_member = app.meta.contains_key(types::compose::META_PROJECT);
     let release =

@@ -52,7 +52,7 @@ pub(super) fn pasted(form: &Form, resources: &[Resource]) -> Result<(Map, Option
 
 /// The release with the variables of a form, which has a name and a value, or a pasted file; and the notes about it.
 fn edited(request: &Request<'_>, form: &Form) -> Result<(NewRelease, Vec<String>), ApiError> {
-    let resources = api::move_in::resources_in_use(&request.api, request.param(0))?;
+    let resources = api::resources::in_use(&request.api, request.param(0))?;
     let (mut variables, left_out) = pasted(form, &resources)?;
     if form.raw("env").is_empty() {
         variables.insert(form.required("name")?.to_owned(), form.raw("value").to_owned());
@@ -128,7 +128,7 @@ pub(super) fn unset(request: &Request<'_>, form: &Form) -> Result<Outcome, ApiEr
     if let Some(files) = new.files.as_mut().filter(|_| !is_left) {
         files.remove(name);
     }
-    let resources = api::move_in::resources_in_use(&request.api, request.param(0))?;
+    let resources = api::resources::in_use(&request.api, request.param(0))?;
     Ok(match (deploy(request, &new)?, next_release::managed_warnings(&[name], &resources).next()) {
         (Outcome::Done(text), Some(warning)) => Outcome::Done(format!("{text}; {warning}")),
         (outcome, _) => outcome,

@@ -3,7 +3,8 @@
 //! It declares those of Layer 1, and re-exports those of Layer 0 from `host-api`.
 //!
 //! `rpc` calls the endpoints, `rpc-server` serves them, and `store-client` reads the tables ([`cell`], [`discovery`], [`objects`]).
-//! A few small clients stand beside the declarations that they use: [`barrier`], [`blobs`], [`following`], [`overview`], [`probes`] and [`verdicts`].
+//! A few small clients stand beside the declarations that they use: [`barrier`], [`blobs`], [`following`], [`overview`], [`probes`],
+//! [`resources`] and [`verdicts`].
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
@@ -30,6 +31,7 @@ pub mod phases;
 pub mod probes;
 pub mod receiver;
 pub mod releases;
+pub mod resources;
 pub mod router;
 pub mod silence;
 pub mod sink_destination;

@@ -3,15 +3,12 @@
 //! The job's spec has no secret. The controller starts `slipway move-in-job order` in it, with an [`Order`] in [`ORDER_VARIABLE`], and reads
 //! a [`Report`] from its output. It repeats that for as long as it wants reports. The job keeps to its last order meanwhile.
 
-use rpc::{CallError, Client};
 use serde::{Deserialize, Serialize};
 use types::app::Map;
 use types::datastore::Kind;
 use types::move_in::Method;
-use types::provider::Resource;
 use types::{DeploymentId, TaskName};
 
-use crate::controller::{RESOURCE_OPERATIONS, RESOURCES};
 use crate::keyring::Confidential;
 pub use types::move_in::url::{DatabaseUrl, names_server, other_logins, second_addresses, with_resource};
 
@@ -142,18 +139,4 @@ pub struct MoveInRecord {
     pub paused_tasks: Vec<TaskName>,
     /// Whether a user has ended the wait for a source that cannot be cleaned.
     pub skips_cleaning: bool,
-}
-
-/// An app's resources, except those that are being moved in: the app does not have their variables yet.
-///
-/// # Errors
-/// If the resources cannot be read.
-pub fn resources_in_use(controller: &Client, app: &str) -> Result<Vec<Resource>, CallError> {
-    let mut resources = controller.call(&RESOURCES, &[app], &())?;
-    if resources.iter().any(|resource| !resource.replaces.is_empty()) {
-        // Only the app's admins see these.
-        let operations = controller.call(&RESOURCE_OPERATIONS, &[app], &()).unwrap_or_default();
-        resources.retain(|resource| operations.iter().all(|one| one.resource != resource.id || one.moving().is_none()));
-    }
-    Ok(resources)
 }
