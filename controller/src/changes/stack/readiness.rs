@@ -173,7 +173,7 @@ pub(crate) fn of_host(controller: &Controller, status: &HostStatus) -> Result<Pr
         Some(_) => {}
     }
     let mut apps = BTreeMap::new();
-    for claim in claims(controller, host)?.into_iter().filter(|claim| claim.spec.lifecycle == Lifecycle::Service) {
+    for claim in claims(controller, host)?.into_iter().filter(|claim| claim.spec.lifecycle != Lifecycle::Batch) {
         apps.entry(claim.spec.app).or_insert_with(Vec::new).push(claim.spec.process_type);
     }
     let mut interrupted = Vec::from_iter(single_copies(controller, host)?);
