@@ -129,7 +129,8 @@ fn update_warns_of_an_app_that_has_returned_to_the_earlier_layers() {
     let world = World::new();
     start_watched_rebase(&world);
     pushed_app(&world, "late");
-    world.cli().ok("rollback --app shop");
+    let said = world.cli().ok("rollback --app shop");
+    assert!(said.contains("the same build on earlier stack layers") && !said.contains("migrations"), "{said}");
     let summary = wait_until("the end", LIMIT, || ended(&world)).summary();
     assert_eq!(base_of(&world, "shop").0, digest('a'));
     has(&summary.lines.join("\n"), &["has put late, shop on the earlier layers"]);

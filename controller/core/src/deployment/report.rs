@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use stdx::IntoTree as _;
-use types::app::{Deployment, Image, ProcessSpec, Release};
+use types::app::{Artifact, Deployment, Image, ProcessSpec, Release};
 use types::cell::{STRAY_DATA_HOURS, StrayData};
 use types::job::{CheckKind, DEFAULT_MEMORY_BYTES, DownReason, HealthCheck};
 use types::process::{normal_path, quoted, volume_name};
@@ -133,16 +133,16 @@ pub fn strays(
 }
 
 impl Report<'_> {
-    /// Returns the warnings and choices that are known before the deployment starts.
+    /// Returns the warnings and choices that are known before the deployment starts, given the artifacts of both releases.
     #[must_use]
-    pub fn notes(&self) -> Vec<String> {
+    pub fn notes(&self, artifacts: (&[Artifact], &[Artifact])) -> Vec<String> {
         let Report { app, deployment, old, new, image } = *self;
         if !can_run(new) {
             return Vec::new();
         }
         let is_new_code = old.is_none_or(|old| old.artifacts.first() != new.artifacts.first());
         let running = old.filter(|old| can_run(old));
-        let mut notes = running.map(|old| self.unasked_losses(old)).unwrap_or_default();
+        let mut notes = running.map(|old| self.unasked_losses(old, artifacts)).unwrap_or_default();
         for (kind, spec) in new.processes.iter().filter(|(kind, _)| kind.as_str() != "release") {
             let is_added = running.is_none_or(|old| !old.processes.contains_key(kind));
             if count(&deployment.processes, kind) > 0 {
@@ -176,15 +176,21 @@ impl Report<'_> {
     }
 
     /// Warnings of the jobs and mounts that end with new code or a rollback, where no command has named them.
-    fn unasked_losses(&self, old: &Release) -> Vec<String> {
+    fn unasked_losses(&self, old: &Release, (outgoing, incoming): (&[Artifact], &[Artifact])) -> Vec<String> {
         let Report { app, deployment, new, .. } = *self;
         let (version, is_rollback) = (new.version, new.original_version() < old.original_version());
         let mut notes = Vec::new();
-        if is_rollback
-            && old.artifacts != new.artifacts
-            && old.processes.keys().any(|kind| kind.as_str() == "release")
-            && deployment.created_by != types::verdict::AUTOMATIC
-        {
+        let takes_code_back =
+            is_rollback && old.artifacts != new.artifacts && deployment.created_by != types::verdict::AUTOMATIC;
+        let is_same_build =
+            !outgoing.is_empty() && outgoing.iter().map(Artifact::build_id).eq(incoming.iter().map(Artifact::build_id));
+        if takes_code_back && is_same_build {
+            notes.push(format!(
+                "warning: v{version} is the same build on earlier stack layers, without the updates of v{}; \
+                 `slipway stack` shows what it lacks, and the next stack update rebases it again",
+                old.version
+            ));
+        } else if takes_code_back && old.processes.keys().any(|kind| kind.as_str() == "release") {
             notes.push(format!(
                 "warning: the changes of the release command of v{}, such as migrations, stay, and v{version} may not fit them",
                 old.version

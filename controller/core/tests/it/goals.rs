@@ -174,7 +174,7 @@ fn reported<T>(old: Option<&Release>, new: &Release, read: impl Fn(Report<'_>) -
 #[test]
 fn notes_name_each_directory_that_is_not_persistent() {
     let new = release(Some("new"), &json!({ "web": {}, "idle": {} }));
-    let notes = reported(None, &new, |report| report.notes().join("\n"));
+    let notes = reported(None, &new, |report| report.notes((&[], &[])).join("\n"));
     for expected in [
         "the data of web in /data, /my logs is NOT persistent",
         "`slipway volume attach web-data web /data --app shop`",
@@ -186,7 +186,7 @@ fn notes_name_each_directory_that_is_not_persistent() {
     }
     let volumes = json!([{ "path": "/data" }, { "path": "/my logs" }]);
     let attached = release(Some("new"), &json!({ "web": { "volumes": volumes } }));
-    assert_eq!(reported(None, &attached, |report| report.notes()), Vec::<String>::new());
+    assert_eq!(reported(None, &attached, |report| report.notes((&[], &[]))), Vec::<String>::new());
 }
 
 #[test]

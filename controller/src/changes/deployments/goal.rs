@@ -57,8 +57,10 @@ pub(super) fn set(
     set_job_rules(controller, app, (old.as_ref(), release), &artifacts, deployment)?;
     let image = artifacts.iter().find_map(|artifact| artifact.image.as_ref());
     let awake = Deployment { processes: after, ..deployment.clone() };
-    deployment.progress.notes =
-        Report { app: &app.name, deployment: &awake, old: old.as_ref(), new: release, image }.notes();
+    // A release whose artifacts are lost can still be replaced.
+    let outgoing = old.as_ref().and_then(|old| controller.artifacts(old).ok()).unwrap_or_default();
+    let report = Report { app: &app.name, deployment: &awake, old: old.as_ref(), new: release, image };
+    deployment.progress.notes = report.notes((&outgoing, &artifacts));
     Ok(())
 }
 
