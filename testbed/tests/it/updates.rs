@@ -214,7 +214,8 @@ fn cluster_window_patches_apps_and_databases_and_reboots_every_host_under_load()
     let mut internet = Internet::start(&hosts, Resolver::Unbound);
     internet.delegate(host);
     hosts.hosts.iter().zip(resolvers).for_each(|(host, text)| host.set_resolv_conf(&text));
-    let _ = run(host, "stack set check=1m").ok();
+    // Without a window the apps would get alerts, which stay open until they have the fix.
+    let _ = run(host, "stack set check=1m window=weekly").ok();
 
     mirror.publish("99.1", "fixed");
     let planted_ms = os::clock::wall().unix_millis();
@@ -228,7 +229,7 @@ fn cluster_window_patches_apps_and_databases_and_reboots_every_host_under_load()
     let condition = wait_until("the condition", 2 * PATIENCE, names);
     say(&format!("after {} s: {}", (os::clock::wall().unix_millis() - planted_ms) / 1_000, condition.evidence));
 
-    let _ = run(host, "stack set check=6h window=weekly").ok();
+    let _ = run(host, "stack set check=6h").ok();
     hosts.hosts.iter().for_each(Cluster::require_reboot);
     let sql = |statement: &str| host.slipway(&["pg", "psql", "--app", "shop", "--", "-c", statement]).ok();
     sql("create unlogged table cache ()");
@@ -236,15 +237,9 @@ fn cluster_window_patches_apps_and_databases_and_reboots_every_host_under_load()
     assert_eq!(plan.matches("whose unlogged tables are emptied").count(), 2, "for its update and one reboot: {plan}");
     sql("drop table cache");
 
-    let is_quiet = || {
-        host.controller()
-            .call(&endpoints::CONDITIONS, &[], &())
-            .ok()?
-            .iter()
-            .all(|one| one.severity == types::condition::Severity::Info)
-            .then_some(())
-    };
-    wait_until("the end of all warnings", PATIENCE, is_quiet);
+    let conditions = || host.controller().call(&endpoints::CONDITIONS, &[], &()).ok();
+    let is_quiet = || conditions()?.iter().all(|one| one.severity == types::condition::Severity::Info).then_some(());
+    assert!(testkit::wait_for(PATIENCE, is_quiet).is_some(), "warnings remain: {:#?}", conditions());
     let receiver = Receiver::add(host, &mirror.machine);
     let browser = internet.visit_with_timeout("shop", &PAGES, 30);
     let other_pages = Vec::from_iter(others.iter().map(|name| format!("{name}/")));
