@@ -1,7 +1,7 @@
 //! Redis as an appliance.
 //!
 //! A single member's server listens on the apps' port itself. With several members, servers replicate on a port of their
-//! own, and apps reach the primary through the `gate`, which passes replies only while the `followers` confirm its writes.
+//! own, and the `gate` in the primary's process lets it reply to apps only while the `followers` confirm its writes.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -76,8 +76,10 @@ pub struct Redis {
     /// Whether the running server was started for several members.
     replicates: bool,
     serves_peers: bool,
+    /// The gate of the last server, if that was started for several members.
+    gate: Option<Arc<Gate>>,
     /// On a replicated primary.
-    gate: Option<(Gate, Followers)>,
+    followers: Option<Followers>,
     /// The last position that the server reported.
     position: Position,
 }
@@ -97,14 +99,19 @@ fn source(upstream: Option<&str>) -> [String; 2] {
 /// Write a snapshot of the running server. It passes through the file `name`, because only there does `redis-cli` cut off the
 /// mark that ends the transfer.
 fn snapshot(site: &Site, name: &str, out: &mut dyn Write) -> Result<()> {
-    let client = Client::new(site, SOCKET);
     let file = site.options.volume.join(name);
-    let mut command = Command::new("redis-cli");
-    command.env("REDISCLI_AUTH", &client.password).args(["--user", ADMIN]).arg("-s").arg(&client.socket);
-    Program::run(site, command.arg("--rdb").arg(&file))?;
+    save(site, &file)?;
     let copied = std::fs::File::open(&file).and_then(|mut file| std::io::copy(&mut file, out));
     os::file::remove_if_exists(&file)?;
     copied.map(drop).tried("write the backup")
+}
+
+/// Write a snapshot of the running server into `file`.
+fn save(site: &Site, file: &Path) -> Result<()> {
+    let client = Client::new(site, SOCKET);
+    let mut command = Command::new("redis-cli");
+    command.env("REDISCLI_AUTH", &client.password).args(["--user", ADMIN]).arg("-s").arg(&client.socket);
+    Program::run(site, command.arg("--rdb").arg(file))
 }
 
 fn unpack(content: &mut dyn Read, dir: &Path) -> Result<()> {
@@ -202,13 +209,25 @@ impl Redis {
                 return Err(refused("Redis", "its append-only files are missing, so it would start empty"));
             }
             torn_tail::trim(&dir.join(LOG_DIR)).tried("repair the append-only file")?;
-            self.server = Some(Program::start(self.command().current_dir(&dir))?);
+            let mut command = self.command();
+            self.gate = None;
+            if self.replicates {
+                let gate = Gate::new(Kind::Redis.engine().ports[0])?;
+                gate.install(&mut command);
+                self.gate = Some(Arc::new(gate));
+            }
+            self.server = Some(Program::start(command.current_dir(&dir))?);
         }
-        let Redis { site, server, client, .. } = self;
+        let Redis { site, server, client, gate, .. } = self;
         site.wait_for("the loading of its data", || {
-            server.as_mut().map_or(Ok(()), Program::check)?;
+            if let Some(Err(error)) = server.as_mut().map(Program::check) {
+                return Err(if let Some(gate) = gate { gate.explain(error) } else { error });
+            }
             Ok(client.call("PING").map_or_else(|error| error.to_string().contains("-BUSY"), |_| true))
         })?;
+        if let Some(gate) = &self.gate {
+            gate.check()?;
+        }
         if self.replicates && !dir.join(HAS_LOG).exists() {
             site::write(&dir.join(HAS_LOG), "")?;
         }
@@ -233,13 +252,21 @@ impl Redis {
             self.client.call("REPLICAOF NO ONE")?;
         }
         self.role = Role::Primary(commits);
-        if self.replicates && self.gate.is_none() {
-            let window = Window::new((was_standby || commits != Commits::Alone).then(os::clock::now));
-            let listener = Gate::listen(Kind::Redis.engine().ports[0])?;
-            self.gate = Some((Gate::open(listener, &self.client.socket, window)?, Followers::default()));
+        let Some(gate) = &self.gate else { return Ok(()) };
+        if self.followers.is_none() {
+            gate.open(Window::new((was_standby || commits != Commits::Alone).then(os::clock::now)));
+            self.followers = Some(Followers::default());
         }
-        self.gate.iter().for_each(|(gate, _)| gate.window.change(|window| window.set(commits)));
+        gate.change(|window| window.set(commits));
         Ok(())
+    }
+
+    /// Stop replying to apps, if the server is a replicated primary.
+    fn close_gate(&mut self) {
+        self.followers = None;
+        if let Some(gate) = &self.gate {
+            gate.close();
+        }
     }
 
     /// Load the upload that waits, with the server stopped.
@@ -277,10 +304,9 @@ impl Redis {
         self.position.timeline = self.state().0;
         self.position.lsn = info.map_or(self.position.lsn, |info| Lsn(number(info, "master_repl_offset")));
         let mut health = Health { position: Some(self.position), ..Health::default() };
-        if let (Some((gate, followers)), Some(view)) = (&mut self.gate, &self.view) {
-            followers.follow(&self.site, view, &gate.window)?;
-            let found =
-                gate.window.lock().as_ref().map(|window| window.followers(os::clock::now(), FOLLOWER_SILENCE_MAX));
+        if let (Some(gate), Some(followers), Some(view)) = (&self.gate, &mut self.followers, &self.view) {
+            followers.follow(&self.site, view, gate)?;
+            let found = gate.lock().as_ref().map(|window| window.followers(os::clock::now(), FOLLOWER_SILENCE_MAX));
             // The position of a busy server is out of date, so no member may become the sync by reaching it.
             let may_count = |id: &_| info.is_some() || self.role == Role::Primary(Commits::Confirmed(*id));
             health.followers = found.unwrap_or_default();
@@ -302,6 +328,7 @@ impl Appliance for Redis {
             replicates: false,
             serves_peers: false,
             gate: None,
+            followers: None,
             position: Position::default(),
         }
     }
@@ -386,20 +413,20 @@ impl Appliance for Redis {
     }
 
     fn close(&mut self) -> Result<()> {
-        self.gate = None;
+        self.close_gate();
         self.client.call(&format!("CLIENT PAUSE {} WRITE", u32::MAX)).map(drop)
     }
 
     fn stop(&mut self) -> Result<()> {
-        self.gate = None;
+        self.close_gate();
         let Some(mut server) = self.server.take() else { return Ok(()) };
         server.signal(Signal::SIGTERM);
         self.site.wait(|| server.has_ended())
     }
 
     fn fence(&mut self) {
+        self.close_gate();
         signal_all_in(&self.site.database(), Self::FENCE_SIGNAL);
-        self.gate = None;
         self.server = None;
     }
 

@@ -14,6 +14,7 @@ pub(crate) const LAYERS: &[(&str, u8)] = &[
     ("controller-core", 1),
     ("router-core", 1),
     ("pg-appliance-core", 1),
+    ("redis-gate", 1),
     ("os", 2),
     ("rpc", 3),
     ("store-client", 3),

@@ -8,6 +8,7 @@
 //!   [`PROMOTION_WAIT`], and the two never reply at the same time.
 
 use alloc::collections::BTreeMap;
+use core::ops::Range;
 use core::time::Duration;
 
 use host_types::datastore::{Lsn, MemberId};
@@ -52,12 +53,18 @@ impl Window {
     /// Whether a reply to a command that ran before `now` may be sent.
     #[must_use]
     pub fn is_open(&self, now: Instant) -> bool {
-        now >= self.opens_at
-            && match self.commits {
-                Commits::Held => false,
-                Commits::Alone => true,
-                Commits::Confirmed(sync) => self.confirmed.get(&sync).is_some_and(|(at, _)| now.since(*at) < LOSS_MAX),
-            }
+        self.span().contains(&now)
+    }
+
+    /// The times at which it is open, unless it is changed. The start stays the same.
+    #[must_use]
+    pub fn span(&self) -> Range<Instant> {
+        let closes_at = match self.commits {
+            Commits::Held => Instant::START,
+            Commits::Alone => Instant::from_nanos(u64::MAX),
+            Commits::Confirmed(sync) => self.confirmed.get(&sync).map_or(Instant::START, |(at, _)| at.after(LOSS_MAX)),
+        };
+        self.opens_at..closes_at
     }
 
     /// The followers whose last successful check began within `silence_max`.

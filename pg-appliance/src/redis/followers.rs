@@ -9,7 +9,7 @@ use types::datastore::{Lsn, MemberId, View};
 
 use super::REPLICATION_PORT;
 use super::client::{Client, Connection, field, number};
-use super::gate::SharedWindow;
+use super::gate::Gate;
 use crate::error::{Error, Result, Tried as _};
 use crate::limits::{FOLLOWER_SILENCE_MAX, HEALTH_CHECK_INTERVAL, HURRY_EVERY, PEER_TIMEOUT};
 use crate::peers;
@@ -32,7 +32,7 @@ pub(super) struct Followers(BTreeMap<(MemberId, String), Running>);
 impl Followers {
     /// Start and stop threads to match the view. A member without a lease is still checked while it is the sync, because
     /// it may have lost only the store.
-    pub(super) fn follow(&mut self, site: &Site, view: &View, window: &Arc<SharedWindow>) -> Result<()> {
+    pub(super) fn follow(&mut self, site: &Site, view: &View, gate: &Arc<Gate>) -> Result<()> {
         let sync = view.state.as_ref().and_then(|state| state.sync);
         self.0.retain(|(id, address), _| match view.members.get(&id.seat) {
             Some(member) => (member.report.id, &member.address) == (*id, address),
@@ -44,7 +44,7 @@ impl Followers {
                 let check = Check {
                     client: Client::new(site, super::SOCKET),
                     follower: entry.key().clone(),
-                    window: Arc::clone(window),
+                    gate: Arc::clone(gate),
                 };
                 entry.insert(Running(shutdown.clone()));
                 os::thread::spawn("follower", move || check.run(&shutdown)).tried("start a thread")?;
@@ -89,7 +89,7 @@ fn has_written_log(info: &str) -> bool {
 struct Check {
     client: Client,
     follower: (MemberId, String),
-    window: Arc<SharedWindow>,
+    gate: Arc<Gate>,
 }
 
 impl Check {
@@ -128,7 +128,7 @@ impl Check {
                 }
                 // Redis sends a reply only after it has synced the commands before it.
                 if written_at == Some(sample.full_syncs) && number(&info, "slave_repl_offset") >= sample.offset {
-                    self.window.change(|window| window.confirm(*id, began, Lsn(sample.offset)));
+                    self.gate.change(|window| window.confirm(*id, began, Lsn(sample.offset)));
                     break;
                 }
                 os::clock::pause(HURRY_EVERY);

@@ -1,279 +1,112 @@
-//! The apps' port on a replicated primary. It relays their connections to the server, but only while the [`Window`] is open.
+//! The member's side of the gate: it gives a replicated server the library [`redis_gate`], and keeps its page equal to the [`Window`].
 //!
 //! Redis's own `min-replicas-max-lag` counts whole seconds and any replica, and is evaluated once a second. A primary that resumes
 //! from a pause would acknowledge writes until then.
 
-use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
-use std::time::Duration;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::net::Ipv4Addr;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use mio::net::{TcpListener, TcpStream, UnixStream};
-use mio::{Events, Interest, Poll, Token, Waker};
-use nix::sys::socket::{setsockopt, sockopt};
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use pg_appliance_core::window::Window;
+use redis_gate::{Mapping, PAGE_VARIABLE, PLACEHOLDER, Page, monotonic_nanos};
 
-use crate::error::{Result, Tried as _};
-use crate::limits::AGAIN;
+use crate::error::{Error, Result, Tried as _, refused};
 
-const LISTENER: Token = Token(usize::MAX);
-const WAKER: Token = Token(usize::MAX - 1);
-const BUFFER_BYTES: usize = 16 << 10;
+const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/gate.so"));
 
-/// Reads of one connection after which the others are served.
-const READS_MAX: usize = 16;
-
-/// Idle seconds before a client is probed, as in Redis.
-const KEEPALIVE_SECONDS: u32 = 300;
-
-/// A window that threads share. It is `None` once the member has stopped being primary.
-#[derive(Debug)]
-pub(super) struct SharedWindow(Mutex<Option<Window>>, Condvar);
-
-impl SharedWindow {
-    pub(super) fn new(window: Window) -> Arc<SharedWindow> {
-        Arc::new(SharedWindow(Mutex::new(Some(window)), Condvar::new()))
-    }
-
-    pub(super) fn lock(&self) -> MutexGuard<'_, Option<Window>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn change(&self, change: impl FnOnce(&mut Window)) {
-        if let Some(window) = &mut *self.lock() {
-            change(window);
-        }
-        self.1.notify_all();
-    }
-
-    /// Wait until the window is open. Fails if it never will be.
-    fn wait(&self) -> io::Result<()> {
-        let mut window = self.lock();
-        while !window.as_ref().ok_or(io::ErrorKind::ConnectionAborted)?.is_open(os::clock::now()) {
-            window = self.1.wait_timeout(window, AGAIN / 4).unwrap_or_else(PoisonError::into_inner).0;
-        }
-        Ok(())
-    }
-}
-
-/// The listening port. Dropping it closes the window and every connection.
+/// The gate of one server process. It refuses apps until it is opened.
 #[derive(Debug)]
 pub(super) struct Gate {
-    pub(super) window: Arc<SharedWindow>,
-    waker: Waker,
-    thread: Option<JoinHandle<()>>,
+    /// The window, while the member is the primary.
+    window: Mutex<Option<Window>>,
+    page: Mapping,
+    /// The server inherits both files. They are in memory, so that it can start on a full disk.
+    page_file: File,
+    library: File,
+}
+
+fn memory_file(name: &str, content: &[u8]) -> io::Result<File> {
+    let mut file = File::from(memfd_create(name, MFdFlags::empty())?);
+    file.write_all(content)?;
+    Ok(file)
 }
 
 impl Gate {
-    pub(super) fn open(listener: std::net::TcpListener, server: &Path, window: Window) -> Result<Gate> {
-        let window = SharedWindow::new(window);
-        let start = || {
-            listener.set_nonblocking(true)?;
-            let mut listener = TcpListener::from_std(listener);
-            let poll = Poll::new()?;
-            poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
-            let waker = Waker::new(poll.registry(), WAKER)?;
-            let relay = Relay {
-                poll,
-                listener,
-                server: server.to_owned(),
-                window: Arc::clone(&window),
-                pairs: BTreeMap::new(),
-                accepted: 0,
-            };
-            Ok::<_, io::Error>((waker, os::thread::spawn("gate", move || relay.run())?))
-        };
-        let (waker, thread) = start().tried("listen for clients")?;
-        Ok(Gate { window, waker, thread: Some(thread) })
+    /// A gate for the apps' `port`.
+    pub(super) fn new(port: u16) -> Result<Gate> {
+        let library = memory_file("gate.so", LIBRARY).tried("prepare the gate")?;
+        let page_file = memory_file("gate", &[0; size_of::<Page>()]).tried("prepare the gate")?;
+        let page =
+            Mapping::new(page_file.as_raw_fd()).ok_or_else(io::Error::last_os_error).tried("prepare the gate")?;
+        page.set_port(port);
+        Ok(Gate { window: Mutex::new(None), page, page_file, library })
     }
 
-    pub(super) fn listen(port: u16) -> Result<std::net::TcpListener> {
-        // Each client needs two descriptors.
-        let _ = os::file::allow_open();
-        os::socket::listen_tcp((Ipv4Addr::UNSPECIFIED, port)).tried("listen for clients")
+    /// Have the server of `command` load the library, and listen for apps besides on its own port.
+    pub(super) fn install(&self, command: &mut Command) {
+        let path = |file: &File| format!("/proc/self/fd/{}", file.as_raw_fd());
+        command.env("LD_PRELOAD", path(&self.library));
+        command.env(OsStr::from_bytes(PAGE_VARIABLE.to_bytes()), path(&self.page_file));
+        command.args(["--bind", "*", &Ipv4Addr::from(PLACEHOLDER).to_string()]);
     }
-}
 
-impl Drop for Gate {
-    fn drop(&mut self) {
-        *self.window.lock() = None;
-        if self.waker.wake().is_ok() {
-            let _ = self.thread.take().map(JoinHandle::join);
+    /// Fail unless the server, which has replied to a command, did so through the library.
+    pub(super) fn check(&self) -> Result<()> {
+        if self.page.has_seen_traffic() {
+            return Ok(());
         }
-    }
-}
-
-/// One direction of a connection.
-#[derive(Default)]
-struct Flow {
-    /// Bytes that the destination has not taken yet.
-    pending: Vec<u8>,
-    has_ended: bool,
-}
-
-impl Flow {
-    /// Copy until a socket would block or the source ends. Returns whether more may be ready.
-    fn pump(
-        &mut self,
-        mut from: impl Read,
-        mut to: impl Write,
-        buffer: &mut [u8],
-        window: &SharedWindow,
-    ) -> io::Result<bool> {
-        for _ in 0..READS_MAX {
-            while !self.pending.is_empty() {
-                // After the read, so that the command ran before the window was found open.
-                window.wait()?;
-                match to.write(&self.pending) {
-                    Ok(count) => drop(self.pending.drain(..count)),
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
-                    Err(error) => return Err(error),
-                }
-            }
-            self.pending = Vec::new();
-            match from.read(buffer) {
-                Ok(0) => {
-                    self.has_ended = true;
-                    return Ok(false);
-                }
-                Ok(count) => self.pending.extend(&buffer[..count]),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(true)
-    }
-}
-
-struct Pair {
-    client: TcpStream,
-    server: UnixStream,
-    requests: Flow,
-    replies: Flow,
-}
-
-impl Pair {
-    /// Returns whether more may be ready. An error ends the connection.
-    fn pump(&mut self, buffer: &mut [u8], window: &SharedWindow) -> io::Result<bool> {
-        let mut has_more = false;
-        if !self.requests.has_ended {
-            // A server that has closed the connection may have left a last reply.
-            let pumped = self.requests.pump(&self.client, &self.server, buffer, window);
-            self.requests.has_ended |= pumped.is_err();
-            has_more = pumped.unwrap_or(false);
-            if self.requests.has_ended {
-                let _ = self.server.shutdown(Shutdown::Write);
-            }
-        }
-        has_more |= self.replies.pump(&self.server, &self.client, buffer, window)?;
-        if self.replies.has_ended { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(has_more) }
-    }
-}
-
-struct Relay {
-    poll: Poll,
-    listener: TcpListener,
-    server: PathBuf,
-    window: Arc<SharedWindow>,
-    pairs: BTreeMap<Token, Pair>,
-    accepted: usize,
-}
-
-impl Relay {
-    fn run(mut self) {
-        let mut events = Events::with_capacity(256);
-        let mut ready = Vec::new();
-        let mut buffer = vec![0; BUFFER_BYTES];
-        while self.window.lock().is_some() {
-            // An interrupted wait returns no events.
-            let _ = self.poll.poll(&mut events, (!ready.is_empty()).then_some(Duration::ZERO));
-            ready.extend(events.iter().map(mio::event::Event::token));
-            ready.sort_unstable();
-            ready.dedup();
-            for token in std::mem::take(&mut ready) {
-                let outcome = match self.pairs.get_mut(&token) {
-                    Some(pair) => pair.pump(&mut buffer, &self.window),
-                    None if token == LISTENER => Ok(self.accept()),
-                    None => continue,
-                };
-                match outcome {
-                    Ok(has_more) => ready.extend(has_more.then_some(token)),
-                    Err(_) => drop(self.pairs.remove(&token)),
-                }
-            }
-        }
+        Err(refused(
+            "Redis",
+            "this build does not use `read` and `write`, so its replies cannot be held back for a standby",
+        ))
     }
 
-    /// Accept one client. Returns whether another may be waiting.
-    fn accept(&mut self) -> bool {
-        let result = self.listener.accept().and_then(|(mut client, _)| {
-            client.set_nodelay(true)?;
-            setsockopt(&client, sockopt::KeepAlive, &true)?;
-            setsockopt(&client, sockopt::TcpKeepIdle, &KEEPALIVE_SECONDS)?;
-            // Blocking, so that a burst of clients waits for the server's backlog.
-            let server = std::os::unix::net::UnixStream::connect(&self.server)?;
-            server.set_nonblocking(true)?;
-            let mut server = UnixStream::from_std(server);
-            self.accepted += 1;
-            let token = Token(self.accepted);
-            self.poll.registry().register(&mut client, token, Interest::READABLE | Interest::WRITABLE)?;
-            self.poll.registry().register(&mut server, token, Interest::READABLE | Interest::WRITABLE)?;
-            self.pairs.insert(token, Pair { client, server, requests: Flow::default(), replies: Flow::default() });
-            Ok(())
-        });
-        match result {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => false,
-            Err(error) => {
-                log::warn!(error:% = error; "failed to accept a client");
-                os::clock::pause(AGAIN);
-                true
-            }
-            Ok(()) => true,
+    /// The error of a server that has exited at its start, with the cause if that is the library.
+    pub(super) fn explain(&self, error: Error) -> Error {
+        if self.page.has_loaded() {
+            return error;
         }
+        refused("Redis", format!("{error}; with several members, the server must be linked dynamically"))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Option<Window>> {
+        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Accept apps, and reply to them while `window` is open.
+    pub(super) fn open(&self, window: Window) {
+        *self.lock() = Some(window);
+        self.change(|_| ());
+    }
+
+    /// Change the window, if the member is the primary.
+    pub(super) fn change(&self, change: impl FnOnce(&mut Window)) {
+        let mut window = self.lock();
+        let Some(window) = window.as_mut() else { return };
+        change(window);
+        let span = window.span();
+        // The zero of the member's clock, on the kernel's. Both bounds err towards a closed gate.
+        let before = monotonic_nanos();
+        let now = os::clock::now().nanos();
+        let after = monotonic_nanos();
+        let earliest_zero = before.saturating_sub(now);
+        let latest_zero = after.saturating_sub(now);
+        self.page.open_during(latest_zero + span.start.nanos()..earliest_zero.saturating_add(span.end.nanos()));
+    }
+
+    /// Stop replying to apps, and end their connections.
+    pub(super) fn close(&self) {
+        let mut window = self.lock();
+        *window = None;
+        self.page.close();
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use pg_appliance_core::Commits;
-
-    use super::*;
-
-    /// A gate in front of a socket, and both ends of a connection through it.
-    fn connected(dir: &Path) -> (Gate, std::net::TcpStream, std::os::unix::net::UnixStream) {
-        let server = std::os::unix::net::UnixListener::bind(dir.join("server")).unwrap();
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
-        let gate = Gate::open(listener, &dir.join("server"), Window::new(None)).unwrap();
-        gate.window.change(|window| window.set(Commits::Alone));
-        (gate, std::net::TcpStream::connect(address).unwrap(), server.accept().unwrap().0)
-    }
-
-    #[test]
-    fn large_transfers_and_a_half_close_pass_unchanged() {
-        let dir = testkit::TempDir::new("gate");
-        let (_gate, client, server) = connected(dir.path());
-        let text = "0123456789".repeat(500_000);
-        std::thread::scope(|scope| {
-            let send = || (&client).write_all(text.as_bytes()).and_then(|()| client.shutdown(Shutdown::Write)).unwrap();
-            os::thread::scoped(scope, "client", send).unwrap();
-            os::thread::scoped(scope, "echo", move || io::copy(&mut &server, &mut &server).unwrap()).unwrap();
-            assert!(io::read_to_string(&client).unwrap() == text);
-        });
-    }
-
-    #[test]
-    fn reply_is_never_sent_after_commits_are_held() {
-        let dir = testkit::TempDir::new("gate");
-        let (gate, mut client, mut server) = connected(dir.path());
-        server.write_all(b"1").unwrap();
-        client.read_exact(&mut [0]).unwrap();
-        gate.window.change(|window| window.set(Commits::Held));
-        server.write_all(b"2").unwrap();
-        drop(gate);
-        assert_eq!(io::read_to_string(client).unwrap_or_default(), "");
-    }
-}
+mod tests;
