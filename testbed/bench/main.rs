@@ -12,6 +12,7 @@ use std::process::ExitCode;
 
 mod h2_frames;
 mod pg;
+mod replication;
 mod router;
 mod runtime;
 mod store;
@@ -25,6 +26,9 @@ cargo xtask bench NAME
   pg [add|switchover|overhead|pitr|change|restore]...
                   a new Postgres; switchovers under pgbench; route and pool beside none; ten restores to a second;
                   3, 2, 1, 3 members and a major upgrade under writes; a restore of 5 GB beside a plain copy
+  redis|mysql [ROUNDS]
+                  ROUNDS rounds (15) of reads and writes on three members, beside the same servers with two replicas and nothing of
+                  ours, and beside a single member; they need redis-benchmark or sysbench on the PATH
   router [--rounds N] [--row PART]
                   our router, and the HAProxy and nginx on the PATH, one worker each
   router login [--rounds N]
@@ -48,6 +52,7 @@ fn main() -> ExitCode {
     let number = |usual: usize| args.get(1).and_then(|text| text.parse().ok()).unwrap_or(usual);
     match args.first().map(String::as_str) {
         Some("pg") => pg::run(&args[1..]),
+        Some(engine @ ("redis" | "mysql")) => replication::run(engine, number(15)),
         Some("runtime") => runtime::run(number(300), !args.iter().any(|arg| arg == "--serial")),
         Some("router") => {
             if let Err(error) = router::run(&args[1..]) {
