@@ -88,6 +88,7 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .lines(&endpoints::VOLUME_CREATE, volumes::create)
         .raw(&endpoints::VOLUME_FILL, fill::volume)
         .lines(&endpoints::VOLUME_FORK, volumes::fork)
+        .on(&endpoints::VOLUME_SPLIT, |agent, call, source| volumes::split(agent, call, &source))
         .on(&endpoints::REFLINKS, |agent, _, ()| volumes::has_reflinks(agent))
         .on(&endpoints::VOLUME_RENAME, |agent, call, to| rename::volume(agent, call, &to))
         .on(&endpoints::VOLUME_DELETE, |agent, call, ()| volumes::delete(agent, call))

@@ -58,6 +58,9 @@ pub trait Appliance: Send + 'static {
         Err(Error::Unsupported("replicate"))
     }
 
+    /// Copy this member's running database into `dir`, as it is at one moment, without pausing it. The copy starts as a primary.
+    fn copy_running(&mut self, dir: &Path) -> Result<()>;
+
     /// Undo the changes that the primary at that address lacks, and stay stopped. Calls `begin` before the first modification.
     fn rewind(&mut self, _from: &str, _begin: &dyn Fn() -> Result<()>) -> Result<()> {
         Err(Error::Unsupported("replicate"))

@@ -23,6 +23,7 @@ mod appliance;
 mod archive;
 mod error;
 mod figures;
+mod forks;
 mod limits;
 mod member;
 pub mod member_api;

@@ -250,6 +250,10 @@ impl Appliance for Mysql {
         server::write_role(dir, &format!("{}{}", server::COPIED, info.split_whitespace().nth(2).unwrap_or_default()))
     }
 
+    fn copy_running(&mut self, dir: &Path) -> Result<()> {
+        copies::copy_running(&self.site, dir)
+    }
+
     /// A restart, because a backup would wait for the commits that wait for a sync, and for the locks of sessions.
     fn close(&mut self) -> Result<()> {
         self.stop()?;

@@ -286,6 +286,10 @@ impl Appliance for Postgres {
         copies::copy(&self.site, from, dir)
     }
 
+    fn copy_running(&mut self, dir: &Path) -> Result<()> {
+        copies::copy_running(&self.site, &self.server, dir)
+    }
+
     fn rewind(&mut self, from: &str, begin: &dyn Fn() -> Result<()>) -> Result<()> {
         self.stop()?;
         rewind::run(&self.site, from, begin)?;

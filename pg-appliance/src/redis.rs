@@ -412,6 +412,10 @@ impl Appliance for Redis {
         peers::fetch_copy(&self.site, from, self.state().1, |content| unpack(content, dir))
     }
 
+    fn copy_running(&mut self, dir: &Path) -> Result<()> {
+        save(&self.site, &dir.join(FIRST_LOG))
+    }
+
     fn close(&mut self) -> Result<()> {
         self.close_gate();
         self.client.call(&format!("CLIENT PAUSE {} WRITE", u32::MAX)).map(drop)

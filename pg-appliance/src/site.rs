@@ -1,6 +1,6 @@
 //! A member's environment: its options, directories and credentials.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -85,6 +85,16 @@ impl Site {
     pub(crate) fn lock(&self, what: &str) -> Result<File> {
         let file = File::create(self.options.memory.join(format!("{what}.lock")));
         file.and_then(|file| file.lock().map(|()| file)).tried("take a lock")
+    }
+
+    /// The same, or `None` if the lock is taken.
+    pub(crate) fn try_lock(&self, what: &str) -> Result<Option<File>> {
+        let file = File::create(self.options.memory.join(format!("{what}.lock"))).tried("take a lock")?;
+        match file.try_lock() {
+            Ok(()) => Ok(Some(file)),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(error)) => Err(error).tried("take a lock"),
+        }
     }
 
     /// The password of a user.

@@ -13,6 +13,7 @@ use crate::appliance::Appliance;
 use crate::archive::source::{self, Found};
 use crate::archive::{self, Archive, Whose};
 use crate::error::{Error, Result};
+use crate::forks;
 use crate::site::{Options, Site};
 use crate::volume::clear;
 
@@ -89,6 +90,10 @@ pub fn run_tool<A: Appliance>(options: Options, tool: Tool) -> Result<Rows> {
         Tool::Backups => Ok(listed(&restorable(&archive.lineage()?, &view))),
         Tool::Histories => Ok(histories(&archive.lineage()?, &view)),
         Tool::Checkpoint => appliance.flush().map(|()| Rows::default()),
+        Tool::Copy => match std::env::var(Tool::VOLUME_VARIABLE).ok().and_then(|text| text.parse().ok()) {
+            Some(volume) => forks::prepare(&site, &mut appliance, &volume).map(|()| Rows::default()),
+            None => forks::check(&site).map(|()| Rows::default()),
+        },
         Tool::Probe => archive.probe().map(|()| Rows::default()),
         Tool::Backup if view.wanted.temporary && view.wanted.kind.engine().has_log => {
             Err(Error::Unsupported("be backed up in a preview"))

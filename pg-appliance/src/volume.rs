@@ -6,6 +6,7 @@
 //! current/database/     the copy, with a marker file in its vital directory
 //! next/                 a new copy under construction, in the same layout
 //! lost/                 a damaged copy, kept until there is a new one
+//! forks/                copies for previews; see `forks`
 //! ```
 
 use std::fs::{self, File};
@@ -54,6 +55,34 @@ fn walk(path: &Path, visit: &mut dyn FnMut(&File) -> std::io::Result<()>) -> std
         fs::read_dir(path)?.try_for_each(|entry| walk(&entry?.path(), visit))?;
     }
     visit(&File::open(path)?)
+}
+
+/// The bytes of the copy on a volume. Files that a running database removes meanwhile are left out.
+pub(crate) fn size(volume: &Path) -> u64 {
+    let mut bytes = 0;
+    visit_files(&volume.join("current"), &mut |_, len| bytes += len);
+    bytes
+}
+
+/// Visit the path and the length of each file in a tree that may be changing.
+fn visit_files(dir: &Path, visit: &mut dyn FnMut(&Path, u64)) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        match entry.metadata() {
+            Ok(about) if about.is_dir() => visit_files(&entry.path(), visit),
+            Ok(about) => visit(&entry.path(), about.len()),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Start writeback of the large files that a program is writing into `dir`. Their dirty pages would otherwise fill the memory that the
+/// job shares with the live database.
+pub(crate) fn write_back_large(dir: &Path) {
+    visit_files(dir, &mut |path, len| {
+        if len >= 1 << 20 {
+            let _ = File::open(path).and_then(|file| write_back(&file));
+        }
+    });
 }
 
 /// Start writeback of a file, without waiting for it.
@@ -119,9 +148,7 @@ impl Volume {
 
     /// Bytes of the copy.
     pub(crate) fn size(&self) -> u64 {
-        let mut bytes = 0;
-        let _ = walk(&self.dir.join("current"), &mut |file| file.metadata().map(|found| bytes += found.len()));
-        bytes
+        size(&self.dir)
     }
 
     pub(crate) fn remove_lost_copy(&self) -> Result<()> {

@@ -55,6 +55,7 @@ pub(crate) fn inspect(context: &Context) -> Result<Seen> {
         match answer {
             Ok(_) => {
                 seen.daemon = Some(true);
+                seen.lacks_reflinks = matches!(host.call(&host_api::REFLINKS, &[], &()), Ok(false));
                 match host.call(&host_api::JOBS, &[], &()) {
                     Ok(jobs) => seen.diverted = diverted(&jobs),
                     Err(error) => seen.unknown.push(("the ports of jobs", cause(&error))),

@@ -262,11 +262,7 @@ pub(super) fn fork(
 ) -> Result<(), ApiError> {
     let name = volume_name(call)?;
     let options = &agent.shared.options;
-    // Without its record, nothing would ever remove the copy.
-    let is_wanted = || match VOLUMES.get(&options.store, &[name.as_str()])? {
-        Some(row) if row.value.host == options.host && !row.value.unwanted => Ok(()),
-        _ => Err(ApiError::not_found("volume", name.as_str())),
-    };
+    let is_wanted = || check_wanted(agent, &name);
     is_wanted()?;
     let mut progress = Progress { out, next: os::clock::now().after(PROGRESS_INTERVAL) };
     let hold = || hold(agent, &source);
@@ -276,6 +272,24 @@ pub(super) fn fork(
     log::info!(volume:% = name, source:% = source, frozen_ms = frozen.as_millis(); "volume forked");
     let host = Some(options.host.clone());
     out.send(&VolumeProgress::Volume(Volume { name, app: None, jobs: Vec::new(), bytes: None, host, previous: None }))
+}
+
+pub(super) fn split(agent: &Agent, call: &Call, source: &VolumeName) -> Result<(), ApiError> {
+    let name = volume_name(call)?;
+    let options = &agent.shared.options;
+    agent.shared.tools.volumes.split(&name, source, &|| check_wanted(agent, &name))?;
+    homes::update(&options.store, &options.host, &name, homes::set_present)?;
+    log::info!(volume:% = name, source:% = source; "volume forked from a prepared copy");
+    Ok(())
+}
+
+/// Fail unless a new volume is recorded on this host. Without its record, nothing would ever remove it.
+fn check_wanted(agent: &Agent, name: &VolumeName) -> Result<(), ApiError> {
+    let options = &agent.shared.options;
+    match VOLUMES.get(&options.store, &[name.as_str()])? {
+        Some(row) if row.value.host == options.host && !row.value.unwanted => Ok(()),
+        _ => Err(ApiError::not_found("volume", name.as_str())),
+    }
 }
 
 pub(super) fn has_reflinks(agent: &Agent) -> Result<bool, ApiError> {

@@ -72,6 +72,11 @@ pub const VOLUME_FILL: Endpoint<Raw, Raw> = Endpoint::put("/host/volumes/:volume
 /// Fill a volume that is recorded as blank on this host with a point-in-time copy of the volume in the body. Streams progress, then
 /// the volume. It does nothing if the volume has a directory.
 pub const VOLUME_FORK: Endpoint<VolumeName, Lines<VolumeProgress>> = Endpoint::post("/host/volumes/:volume/fork");
+/// Like [`VOLUME_FORK`], but a job of the volume in the body has made the copy: the directory with the new volume's name in its
+/// [`PREPARED_FORKS`] becomes that volume.
+pub const VOLUME_SPLIT: Endpoint<VolumeName, ()> = Endpoint::post("/host/volumes/:volume/split");
+/// The directory in a volume that has the copies for [`VOLUME_SPLIT`].
+pub const PREPARED_FORKS: &str = "forks";
 /// Get whether copies of volumes share their blocks with the original.
 pub const REFLINKS: Endpoint<(), bool> = Endpoint::get("/host/reflinks");
 /// Give a volume that no job uses the name in the body, which must be free. Its snapshots keep the old name.

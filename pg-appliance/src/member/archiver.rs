@@ -73,6 +73,9 @@ pub(super) fn run<A: Appliance>(shared: &Arc<SharedState>, site: &Site) -> Resul
             failures.note("the archive", archiver.step(view, epoch, mark_ms));
             failures.keep(&site.failure_files()[0]);
         }
+        if let Err(error) = crate::forks::remove_abandoned(site) {
+            log::warn!(error:% = os::text::chain(&error); "cannot remove the copy of an interrupted fork");
+        }
         let read = |path| std::fs::read_to_string(path).ok().filter(|why| !why.is_empty());
         let error = known.and_then(|_| site.failure_files().into_iter().find_map(read));
         let error = error.map(|why| os::text::printable(&why, OUTPUT_BYTES_MAX));

@@ -72,11 +72,26 @@ fn size(path: &Path) -> u64 {
 
 /// Write the files of the running server as a stream. The program verifies the checksum of each InnoDB page.
 pub(super) fn read_all(site: &Site, out: &mut dyn Write) -> Result<()> {
-    let temp_dir = temp_dir(site)?;
+    batch::run(site, backup_command(site, &temp_dir(site)?)?.arg("--stream=mbstream"), Pipe::To(out))
+}
+
+fn backup_command(site: &Site, target: &Path) -> Result<Command> {
     let mut backup = command("mariadb-backup", &site.database());
-    backup.args(["--backup", "--stream=mbstream", "--innodb-use-native-aio=0", "--skip-ssl", "--user", ADMIN]);
-    backup.arg("--socket").arg(super::socket(site)).arg("--target-dir").arg(&temp_dir).arg("--tmpdir").arg(&temp_dir);
-    batch::run(site, &mut backup, Pipe::To(out))
+    backup.args(["--backup", "--innodb-use-native-aio=0", "--skip-ssl", "--user", ADMIN]);
+    backup
+        .arg("--socket")
+        .arg(super::socket(site))
+        .arg("--target-dir")
+        .arg(target)
+        .arg("--tmpdir")
+        .arg(temp_dir(site)?);
+    Ok(backup)
+}
+
+/// Copy the running server's files, and apply the redo log that is written meanwhile.
+pub(super) fn copy_running(site: &Site, dir: &Path) -> Result<()> {
+    batch::run(site, &mut backup_command(site, dir)?, Pipe::None)?;
+    prepare(site, dir)
 }
 
 pub(super) fn back_up(site: &Site, out: &mut dyn Write) -> Result<()> {
@@ -92,6 +107,10 @@ pub(super) fn back_up(site: &Site, out: &mut dyn Write) -> Result<()> {
 /// Unpack a backup, and apply the redo log that it contains.
 pub(super) fn unpack(site: &Site, content: &mut dyn Read, dir: &Path) -> Result<()> {
     batch::run(site, Command::new("mbstream").arg("--extract").current_dir(dir), Pipe::From(content))?;
+    prepare(site, dir)
+}
+
+fn prepare(site: &Site, dir: &Path) -> Result<()> {
     let mut prepare = command("mariadb-backup", dir);
     prepare.args(["--prepare", "--innodb-use-native-aio=0"]).arg("--target-dir").arg(dir);
     batch::run(site, prepare.arg(format!("--use-memory={}", site.options.memory_bytes / 16)), Pipe::None)

@@ -15,6 +15,7 @@ use super::sql::Session;
 use super::{APP, EMPTY_COMMIT, checks, conf, health};
 use crate::archive::Archive;
 use crate::error::{Error, Result, Tried as _, refused};
+use crate::forks;
 use crate::limits::{BACKUP_CHECK_INTERVAL, PART_BYTES};
 use crate::program::Program;
 use crate::site::Site;
@@ -51,6 +52,13 @@ pub(super) fn copy(site: &Site, from: &str, dir: &Path) -> Result<()> {
     // Other tenants have the same disk.
     site.wait(|| site.need_space(0).and_then(|()| program.has_ended()))?;
     Server::new(site, dir).signal("standby.signal")
+}
+
+/// Copy the running server's files, with the log that is written meanwhile.
+pub(super) fn copy_running(site: &Site, server: &Server, dir: &Path) -> Result<()> {
+    let flags = "--pgdata=. --checkpoint=fast --no-sync --no-manifest --host";
+    let mut program = Program::start(command(site, dir, "pg_basebackup").args(flags.split(' ')).arg(&server.run_dir))?;
+    site.wait(|| forks::tend(site, dir).and_then(|()| program.has_ended()))
 }
 
 /// Write the files of the running server as a tar. The server verifies the checksum of each page.

@@ -66,6 +66,14 @@ pub fn get(cluster: &Cluster, app: &str, path: &str) -> Answer {
     connection.get(&format!("{app}.slipway.localhost"), path).unwrap()
 }
 
+/// The time of `cp` and `sync` for the database in the largest volume, without its write-ahead log.
+fn plain_copy(cluster: &Cluster) -> Duration {
+    let script = "cd \"$0\"; sync -f .; from=$(find \"$(du -s volumes/* | sort -n | tail -n 1 | cut -f 2)\" -type d -name base)
+        start=$(date +%s%3N); cp -a --reflink=never $from copy; sync -f copy; echo $(($(date +%s%3N) - start)); rm -r copy; sync -f .";
+    let printed = cluster.inside("bash", &["-ec", script, cluster.data().to_str().unwrap()]).ok();
+    Duration::from_millis(printed.trim().parse().unwrap())
+}
+
 /// The previews of an app.
 ///
 /// # Panics
@@ -235,8 +243,9 @@ pub fn forks(megabytes: u32, count: u32, has_reflinks: bool) {
     let _ = app.slipway_here(&["previews", "on", "--fork"]).ok();
     // The load's own checkpoint and archiving are over by then.
     os::clock::pause(Duration::from_secs(45));
-    let (mut before, mut during, mut times) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut before, mut during, mut times, mut copies) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for round in 0..count {
+        copies.push(plain_copy(&cluster));
         before.extend(latencies(&cluster, "notes", || os::clock::pause(Duration::from_secs(8))).0);
         let branch = format!("change-{round}");
         let (seen, (took, output)) = latencies(&cluster, "notes", || {
@@ -255,7 +264,7 @@ pub fn forks(megabytes: u32, count: u32, has_reflinks: bool) {
     }
     let [before, during] = [before, during].map(|times| (part(times.iter().copied(), 50), part(times.into_iter(), 99)));
     say(&format!(
-        "{} MiB on {}: from the push to the answer {times:.1?}",
+        "{} MiB on {}: from the push to the answer {times:.1?}; cp and sync of the volume {copies:.1?}",
         size.trim(),
         if has_reflinks { "XFS" } else { "ext4" }
     ));

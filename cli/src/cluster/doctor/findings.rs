@@ -29,6 +29,8 @@ pub struct Seen {
     pub lacks: Vec<String>,
     /// Free and total bytes of the data directory's disk.
     pub disk: Option<(u64, u64)>,
+    /// Whether that disk cannot share blocks between files, as its daemon has found by trying.
+    pub lacks_reflinks: bool,
     /// The path of the configuration, if it does not exist.
     pub no_cluster: Option<String>,
     /// The checks that timed out or could not run, each with the cause.
@@ -320,6 +322,9 @@ pub(super) fn fine(seen: &Seen) -> Vec<String> {
     }
     if let Some((free, _)) = seen.disk {
         all.push(format!("disk       {}.{} GB free", free / 1_000_000_000, free / 100_000_000 % 10));
+    }
+    if seen.lacks_reflinks {
+        all.push("copies     take their full time and space on this disk; on XFS, snapshots and previews' forks take almost none, and standbys can follow large databases".to_owned());
     }
     if let Some(ClusterStatus { store, hosts, .. }) = &seen.cluster {
         if let Some(leader) = &store.leader {

@@ -1,7 +1,8 @@
 //! The datastores of previews: empty, or forked from those of another app.
 //!
-//! Where the source's host has reflinks, a fork is a copy of its primary's volume. Elsewhere that copy would have to freeze a busy
-//! primary for too long, so the fork is restored from the source's backups.
+//! A fork is made on the host of the source's primary. With reflinks, the host copies the primary's volume. Elsewhere that would freeze a
+//! busy primary for too long, so the member copies its database while it runs. If that disk lacks the space, or the member is of an
+//! earlier version, the fork is restored from the source's backups.
 
 use std::time::Duration;
 
@@ -43,6 +44,8 @@ pub(crate) struct PendingCopy {
     pub(crate) host: HostId,
     pub(crate) from: VolumeName,
     pub(crate) to: VolumeName,
+    /// Whether a job of `from` has made the copy already.
+    pub(crate) is_prepared: bool,
 }
 
 /// The id of a preview's counterpart of a datastore.
@@ -96,9 +99,9 @@ fn plan(
     let mut primary_host = None;
     if content == Content::Fork {
         let (host, _) = primary(source)?;
-        // A host of an earlier version does not know the request.
-        let has_reflinks = hosts::client(controller, &host).call(&REFLINKS, &[], &()).unwrap_or(false);
-        primary_host = has_reflinks.then_some(host);
+        if has_reflinks(controller, &host) || can_copy_itself(controller, source)? {
+            primary_host = Some(host);
+        }
     }
     let restores = content == Content::Fork && primary_host.is_none();
     if restores {
@@ -131,6 +134,29 @@ fn plan(
     Ok(draft)
 }
 
+fn has_reflinks(controller: &Controller, host: &HostId) -> bool {
+    // A host of an earlier version does not know the request.
+    hosts::client(controller, host).call(&REFLINKS, &[], &()).unwrap_or(false)
+}
+
+fn can_copy_itself(controller: &Controller, source: &View) -> Result<bool, ApiError> {
+    let outcome = tool::run(controller, source, datastores::serving(source)?, Tool::Copy, Map::new())?;
+    if let Err(reason) = &outcome {
+        log::info!(datastore:% = source.wanted.name, reason; "a fork is restored from backups");
+    }
+    Ok(outcome.is_ok())
+}
+
+/// Have the primary copy its database, as the future volume `to`.
+fn prepare_copy(controller: &Controller, source: &View, to: &VolumeName) -> Result<(), ApiError> {
+    let env = [(Tool::VOLUME_VARIABLE.to_owned(), to.to_string())].into();
+    let member = datastores::serving(source).map_err(|error| ApiError { retryable: true, ..error })?;
+    match tool::run(controller, source, member, Tool::Copy, env)? {
+        Ok(_) => Ok(()),
+        Err(why) => Err(Fault::DatastoreFailed.error(format!("{} could not be copied: {why}", source.wanted.name))),
+    }
+}
+
 /// The host and the volume of a datastore's primary.
 fn primary(source: &View) -> Result<(HostId, VolumeName), ApiError> {
     let slot = datastores::serving(source).map_err(|error| ApiError { retryable: true, ..error })?.report.id.seat;
@@ -145,7 +171,12 @@ fn pending_copy(controller: &Controller, wanted: &Datastore, source: &View) -> R
     let to = volume(&wanted.app, SLOT);
     let home = VOLUMES.get(&controller.store, &[to.as_str()])?.map(|row| row.value);
     let Some(home) = home.filter(|home| home.blank && wanted.source == Source::Copy) else { return Ok(None) };
-    checkpoint(controller, source);
+    let is_prepared = !has_reflinks(controller, &home.host);
+    if is_prepared {
+        prepare_copy(controller, source, &to)?;
+    } else {
+        checkpoint(controller, source);
+    }
     // The primary may have changed meanwhile.
     let (host, from) = primary(&datastores::view(controller, source.wanted.app.as_str())?)?;
     if host != home.host {
@@ -153,7 +184,7 @@ fn pending_copy(controller: &Controller, wanted: &Datastore, source: &View) -> R
             Fault::DatastoreNotReady.error(format!("{} changed its primary during the fork", source.wanted.name))
         );
     }
-    Ok(Some(PendingCopy { host, from, to }))
+    Ok(Some(PendingCopy { host, from, to, is_prepared }))
 }
 
 /// A copy replays the log since the source's last checkpoint. Without a new one it is only slower to start, so a failure is not fatal.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::cell::{ONEOFFS, VOLUMES};
 use api::controller::Job;
-use api::host::{VOLUME_FORK, VolumeProgress};
+use api::host::{VOLUME_FORK, VOLUME_SPLIT, VolumeProgress};
 use api::objects::APPS;
 use store_client::{Repeat, Txn};
 use types::app::{App, Artifact, ArtifactKind, Map, Release};
@@ -71,12 +71,16 @@ pub(super) fn fork_volume(
     let txn = Txn::new().if_present(&APPS.key(&[app.id.as_str()])).if_absent(&VOLUMES.key(&id));
     store.txn(VOLUMES.put_in(txn, &id, &blank), Repeat::Harmless)?;
     let own = VOLUMES.get(store, &id)?.filter(|row| row.value.blank);
-    own.map_or(Ok(()), |own| copy(controller, &PendingCopy { host: own.value.host, from, to }))
+    own.map_or(Ok(()), |own| copy(controller, &PendingCopy { host: own.value.host, from, to, is_prepared: false }))
 }
 
-pub(super) fn copy(controller: &Controller, PendingCopy { host, from, to }: &PendingCopy) -> Result<(), ApiError> {
+pub(super) fn copy(controller: &Controller, pending: &PendingCopy) -> Result<(), ApiError> {
+    let PendingCopy { host, from, to, is_prepared } = pending;
     let client = hosts::client(controller, host).timeout(Some(COPY_QUIET_MAX));
     let told = |error| hosts::told(host, error);
+    if *is_prepared {
+        return client.call(&VOLUME_SPLIT, &[to.as_str()], from).map_err(told);
+    }
     for progress in client.lines(&VOLUME_FORK, &[to.as_str()], &[], from).map_err(told)? {
         if let VolumeProgress::Volume(_) = progress.map_err(told)? {
             return Ok(());

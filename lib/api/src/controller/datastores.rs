@@ -195,6 +195,8 @@ pub enum Tool {
     ClearTraces,
     /// End one of the app's sessions. It needs none of the app's connections.
     EndSession,
+    /// Check that the member's disk has space for a preview's copy of the database. The controller also makes the copy with it.
+    Copy,
 }
 
 impl Tool {
@@ -206,6 +208,9 @@ impl Tool {
 
     /// The variable with the id of the session for [`Tool::EndSession`].
     pub const SESSION_VARIABLE: &'static str = "TOOL_SESSION";
+
+    /// The variable with the name of the volume that [`Tool::Copy`] prepares.
+    pub const VOLUME_VARIABLE: &'static str = "TOOL_VOLUME";
 }
 
 /// The stored record of a restore in place. The operation has the id of its datastore.
