@@ -55,6 +55,17 @@ pub(crate) enum Command {
     /// Perform the step of a Dockerfile on standard input
     #[command(hide = true)]
     BuildStep,
+    /// Write stack layers to the file that a release ships
+    #[command(hide = true)]
+    PackLayers {
+        /// Directory in which they are built, unless it has them
+        dir: PathBuf,
+        /// The file
+        file: PathBuf,
+        /// Names of layers
+        #[arg(required = true, value_parser = |name: &str| types::stack::Layer::try_from(name.to_owned()))]
+        layers: Vec<types::stack::Layer>,
+    },
     /// Run the container runtime standalone, as an OCI runtime: see `slipway oci --help`
     #[command(disable_help_flag = true)]
     Oci {
@@ -264,6 +275,10 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
         Command::BuildStep => {
             let has_succeeded = dockerfile::step::main(&mut std::io::stdin().lock(), &mut std::io::stdout())?;
             return Ok(if has_succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        }
+        Command::PackLayers { dir, file, layers } => {
+            let options = containerd_lite::stack::StackOptions::of_host(dir);
+            containerd_lite::stack::bundle::pack(&options, &layers, &file, &mut cli::support::term::note)?;
         }
         // Taken by `hidden_stage`, unless flags of ours stood before it.
         Command::Oci { args } => return Ok(runtime::oci::main(args)),

@@ -22,14 +22,17 @@ jobs:
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
-    container: rust:1.100-bookworm
+    container:
+      image: rust:1.100-bookworm
+      # Building a stack layer mounts file systems.
+      options: --privileged
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - run: apt-get update && apt-get install --yes --no-install-recommends lintian mmdebstrap
-      - run: printenv RELEASE_KEYS >/tmp/trusted && cargo xtask dist --trust /tmp/trusted
+      - run: printenv RELEASE_KEYS >/tmp/trusted && cargo xtask dist --trust /tmp/trusted --layers run,git,static
         env:
           RELEASE_KEYS: ${{ vars.RELEASE_KEYS }}
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}

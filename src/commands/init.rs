@@ -17,10 +17,13 @@ use nix::sys::statfs::statfs;
 use types::Fault;
 use types::encryption::EncryptionState;
 
+use self::layers::Layers;
 use self::restore::Restore;
+use crate::commands::preflight::Purpose;
 use crate::commands::{etcd, preflight};
 use crate::host_config::HostConfig as _;
 
+mod layers;
 mod restore;
 
 #[derive(Debug, Args)]
@@ -40,6 +43,9 @@ pub(crate) struct Init {
     /// Also start the host, and wait until it is ready
     #[arg(long)]
     start: bool,
+    /// Take the first stack layers from the URL or directory of this version's release, instead of building them from a mirror
+    #[arg(long, value_name = "RELEASE", conflicts_with = "from")]
+    layers: Option<String>,
     /// Continue even if the machine fails a preflight check
     #[arg(long)]
     skip_checks: bool,
@@ -151,6 +157,7 @@ pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
     let encryption = choose_encryption(args, restore.as_ref(), fresh)?;
     crate::commands::host::check_ports(&checked)?;
     check_disk(&checked.data_dir)?;
+    let layers = args.layers.as_deref().map(Layers::fetch).transpose()?;
     datadir::claim(&checked)?;
     if let Some(state) = encryption {
         hostd::encryption::begin(&checked, state)?;
@@ -162,6 +169,9 @@ pub(crate) fn init(context: &Context, args: &Init) -> Result<()> {
         restore.leave_identity(&checked)?;
     }
     config::write(&file, &raw)?;
+    if let Some(layers) = layers {
+        layers.install(&checked)?;
+    }
     if let Some(restore) = restore {
         return restore.run(context, &checked);
     }
@@ -225,7 +235,8 @@ fn choose_store(requested: Option<String>, existing: Option<String>, fresh: bool
 fn check_machine(args: &Init, raw: &Raw, file: &Path) -> Result<String> {
     let planned = raw.clone().check(file)?;
     if !args.skip_checks {
-        preflight::check(&planned, preflight::Purpose::Init)?;
+        let purpose = if args.layers.is_some() { Purpose::InitWithLayers } else { Purpose::Init };
+        preflight::check(&planned, purpose)?;
     }
     let routes = preflight::routes(&planned)?;
     let Some(chosen) = &raw.subnet else { return Ok(preflight::choose_subnet(&routes)?.to_string()) };

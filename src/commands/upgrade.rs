@@ -21,7 +21,7 @@ mod release;
 mod resume;
 mod rollout;
 mod signature;
-mod source;
+pub(super) mod source;
 
 use cluster::Cluster;
 use plan::Seen;

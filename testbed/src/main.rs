@@ -141,7 +141,8 @@ cargo xtask testbed VERB
   overlay [N]                 N rounds (7) of traffic between jobs of two hosts, beside a VXLAN made by hand (needs iperf3)
   encryption [PART ...]       encryption between hosts: switch, throughput, nat, deploys and failover (needs WireGuard:
                               `cargo xtask vm encryption`)
-  first-url                   seconds from the package file to a static site's URL, under systemd and without stack layers
+  first-url [N]               N times (3), seconds from a release's files to a static site's URL under systemd: with its stack layers and
+                              no mirror in reach, and with layers that the host builds
   machine                     script/up twice and script/down --purge in a clean clone on a bare Debian 12; nothing may be left behind
   shell                       open a shell in a new cluster, which ends with the shell
 ";
@@ -252,7 +253,7 @@ fn run() -> Result<()> {
             return failover(verb, &args);
         }
         Some(verb @ ("datastore-life" | "loss-states" | "damaged-syncs")) => return datastore_life(verb, &args),
-        Some("first-url") => print!("{}", testbed::server::first_url::run()),
+        Some("first-url") => print!("{}", testbed::server::first_url::run(number(1, 3))),
         Some("machine") => print!("{}", machine::run()),
         Some("shell") => look_around(),
         None | Some("help" | "--help" | "-h") => print!("{USAGE}\n{}", persistent::USAGE),

@@ -5,6 +5,9 @@ use std::process::Command;
 
 use crate::shell::{self, Output};
 
+/// The stack layers that a release ships.
+pub const FIRST_LAYERS: [&str; 3] = ["run", "git", "static"];
+
 /// Scripts that spoil a copy of a release in the current directory, each with the words of its refusal.
 const FORGERIES: [(&str, &str); 4] = [
     (
@@ -39,6 +42,19 @@ pub fn key(dir: &Path) -> PathBuf {
 pub fn publish(binary: &Path, revision: &str, key: &Path, out: &Path) {
     let mut dist = shell::xtask();
     dist.args(["dist", "--revision", revision, "--binary"]).arg(binary).arg("--sign").arg(key).arg("--out").arg(out);
+    let _ = shell::run(dist.current_dir(shell::root())).ok();
+}
+
+/// Add the layers of a first app to the release in `out`, and sign it again. `stack` has those that need not be built.
+///
+/// # Panics
+/// If that fails.
+pub fn add_layers(binary: &Path, stack: &Path, key: &Path, out: &Path) {
+    let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+    let file = out.join(format!("slipway-layers-{}-linux-{architecture}.tar.gz", env!("CARGO_PKG_VERSION")));
+    let _ = shell::run(Command::new(binary).arg("pack-layers").arg(stack).arg(file).args(FIRST_LAYERS)).ok();
+    let mut dist = shell::xtask();
+    dist.args(["dist", "--collect"]).arg(out).arg("--sign").arg(key);
     let _ = shell::run(dist.current_dir(shell::root())).ok();
 }
 

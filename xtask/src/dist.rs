@@ -1,5 +1,6 @@
 //! `cargo xtask dist`: the files of a release. They are a Debian package, a tarball, the client's archive, a list of components, and
-//! those of `index`. Two runs on one commit with the same tools give the same bytes, except for the time in apt's signature.
+//! those of `index`. Two runs on one commit with the same tools give the same bytes, except for the time in apt's signature and for the
+//! optional file of stack layers, which has the mirror's packages of the day.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ mod tests;
 
 use binary::Binary;
 
-const USAGE: &str = "dist takes --binary PATH, --target TRIPLE, --out DIR, --revision N and --debian-mirror URL; or --client TRIPLE and \
+const USAGE: &str = "dist takes --binary PATH, --target TRIPLE, --out DIR, --revision N, --debian-mirror URL and --layers NAME,..; or --client TRIPLE and \
     --out DIR; or --collect DIR. To sign, add --sign KEY, --trust FILE and --apt-key ID";
 
 /// Settings of one run. The default builds the release binary for this machine.
@@ -44,6 +45,8 @@ pub(crate) struct Options {
     pub apt_keys: Vec<String>,
     /// The mirror for hosts that name none. Default: mmdebstrap's.
     pub debian_mirror: Option<String>,
+    /// The stack layers that the release ships.
+    pub layers: Vec<String>,
 }
 
 impl Default for Options {
@@ -59,6 +62,7 @@ impl Default for Options {
             trust: None,
             apt_keys: Vec::new(),
             debian_mirror: None,
+            layers: Vec::new(),
         }
     }
 }
@@ -105,6 +109,7 @@ fn parse(args: &[String], caller: &Path) -> Result<Options> {
             "--apt-key" => options.apt_keys.push(value.clone()),
             "--debian-mirror" if value.contains("://") => options.debian_mirror = Some(value.clone()),
             "--debian-mirror" => bail!("--debian-mirror takes a URL, not {value:?}"),
+            "--layers" => options.layers = value.split(',').map(str::to_owned).collect(),
             "--revision" => {
                 let revision = value.parse().ok().filter(|revision| *revision > 0);
                 options.revision = revision.with_context(|| format!("--revision takes 1 or more, not {value:?}"))?;
@@ -112,7 +117,10 @@ fn parse(args: &[String], caller: &Path) -> Result<Options> {
             _ => bail!("{USAGE}, not {flag}"),
         }
     }
-    let builds = options.binary.is_some() || options.target.is_some() || options.debian_mirror.is_some();
+    let builds = options.binary.is_some()
+        || options.target.is_some()
+        || options.debian_mirror.is_some()
+        || !options.layers.is_empty();
     let signs = options.trust.is_some() || options.sign.len() + options.apt_keys.len() > 0;
     if (options.client.is_some() && (builds || signs || options.collect.is_some()))
         || (options.collect.is_some() && builds)
@@ -205,6 +213,9 @@ fn package(binary: &Binary, options: &Options) -> Result<Release> {
         installer: out.join("install.sh"),
         checksums: out.join("SHA256SUMS"),
     };
+    if !options.layers.is_empty() {
+        publish(binary.pack_layers(&options.layers, &stage.0)?)?;
+    }
     let components = format!("slipway-{}-linux-{}.cdx.json", binary.version, binary.architecture.debian);
     write(&out.join(components), notices::components(&binary.version, &crates), 0o644)?;
     index::write_all(&out, options)?;

@@ -23,7 +23,7 @@ cargo xtask <task>
                                       --record writes their times into the table of tests
   tidy                                check the project's rules
   docs                                regenerate docs/cli.md and docs/errors.md
-  dist [--binary PATH] [--target TRIPLE] [--out DIR] [--revision N]
+  dist [--binary PATH] [--target TRIPLE] [--out DIR] [--revision N] [--layers NAME,..]
                                       make the .deb, the tarball, install.sh and SHA256SUMS in target/dist
   golden [CRATE]                      run the script tests and accept their output
   sim CORE [--seed N] [--seeds N] [--steps N]   sweep a core's simulations, e.g. `sim raft --seed 0x2a`

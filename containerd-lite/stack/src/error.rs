@@ -57,6 +57,14 @@ pub enum StackError {
         /// The file and the cause.
         why: String,
     },
+    /// A release's file of layers is damaged, or is not for this binary.
+    #[error("{} is unusable: {why}", file.display())]
+    Bundle {
+        /// The file.
+        file: PathBuf,
+        /// The cause.
+        why: String,
+    },
     /// A program is not installed.
     #[error("{program} is missing: install the package {package}")]
     Missing {

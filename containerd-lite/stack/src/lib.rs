@@ -5,7 +5,7 @@
 //! finds. `mmdebstrap` builds the base; apt builds the other layers on an overlay of the lower ones, whose
 //! upper directory becomes the layer. A runtime is installed by conda's client, which runs unprivileged in such an
 //! overlay. A layer is identified by a digest of its content. Whiteouts stay in overlayfs format. A layer that another
-//! host has already built is copied from that host.
+//! host has already built is copied from that host, and a release can ship the first ones as a [`bundle`].
 //!
 //! Those two programs are the host's, or else come from a layer that `bootstrap` unpacks without them ([`tools`]).
 //!
@@ -24,6 +24,7 @@ use stdx::IntoTree as _;
 
 mod apt;
 mod bootstrap;
+pub mod bundle;
 pub mod clients;
 mod downloads;
 mod error;

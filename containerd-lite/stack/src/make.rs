@@ -125,7 +125,7 @@ fn one(
 ) -> Result<StackLayer, StackError> {
     let system = &System::of(options)?;
     let label = layer.label();
-    let folder = format!("{label}-{}", key(options, system, layer, on));
+    let folder = folder_name(options, layer, on)?;
     let dir = options.dir.join(&folder);
     if let Some(found) = manifest::read(&dir).or_else(|| of_earlier_recipe(options, system, layer, on)) {
         // Protects it from `prune` until a release refers to it.
@@ -211,6 +211,11 @@ fn of_earlier_recipe(options: &StackOptions, system: &System, layer: &Layer, on:
     };
     let found = manifest::all(&options.dir).into_iter().filter(|found| fits(&found.manifest));
     found.max_by_key(|found| found.manifest.made_unix_millis)
+}
+
+/// The name of the directory that this binary looks for.
+pub(super) fn folder_name(options: &StackOptions, layer: &Layer, on: &[StackLayer]) -> Result<String, StackError> {
+    Ok(format!("{}-{}", layer.label(), key(options, &System::of(options)?, layer, on)))
 }
 
 /// The cache key that names a layer's directory: a change of any input gives a new layer.

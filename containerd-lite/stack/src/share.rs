@@ -123,7 +123,7 @@ fn unpack(content: &mut dyn Read, work: &Path) -> io::Result<PathBuf> {
     folder.map(|entry| entry.path()).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }
 
-fn vet(folder: &Path, wanted: Option<&Digest>) -> io::Result<()> {
+pub(super) fn vet(folder: &Path, wanted: Option<&Digest>) -> io::Result<()> {
     let wrong = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
     let layer = manifest::read(folder).ok_or_else(|| wrong("it has no manifest"))?;
     if wanted.is_some_and(|wanted| *wanted != layer.digest) {
@@ -136,7 +136,7 @@ fn vet(folder: &Path, wanted: Option<&Digest>) -> io::Result<()> {
 }
 
 /// Sync the directory and rename it into place. This host may have built a layer of that name itself.
-fn keep(options: &StackOptions, folder: &Path) -> Result<StackLayer, StackError> {
+pub(super) fn keep(options: &StackOptions, folder: &Path) -> Result<StackLayer, StackError> {
     let layer = manifest::read(folder).ok_or_else(|| at("read", folder)(io::ErrorKind::InvalidData.into()))?;
     let mut name = folder.file_name().unwrap_or_default().to_owned();
     if options.dir.join(&name).exists() {

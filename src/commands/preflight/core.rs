@@ -27,6 +27,8 @@ const NETWORKS: [[u8; 2]; 6] = [[10, 213], [10, 183], [10, 157], [172, 29], [172
 pub(crate) enum Purpose {
     /// The first host makes the stack layers.
     Init,
+    /// It takes the first of them from a release.
+    InitWithLayers,
     /// A further host can also take layers from the others.
     Join,
 }

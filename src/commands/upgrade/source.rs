@@ -1,4 +1,4 @@
-//! Finds, downloads and checks the files of an upgrade.
+//! Finds, downloads and checks the files of a release.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -16,7 +16,7 @@ const CHECKSUMS: &str = "SHA256SUMS";
 const CHECKSUMS_BYTES_MAX: u64 = 1 << 20;
 
 /// The reason to believe that a file is the right one.
-pub(super) enum Trust<'a> {
+pub(crate) enum Trust<'a> {
     /// The operator has given its SHA-256.
     Digest(&'a str),
     /// One of these public keys has signed its checksum.
@@ -26,7 +26,7 @@ pub(super) enum Trust<'a> {
 
 impl Trust<'_> {
     /// The keys of this binary, and those in a file.
-    pub(super) fn keys(file: Option<&Path>) -> Result<Trust<'static>> {
+    pub(crate) fn keys(file: Option<&Path>) -> Result<Trust<'static>> {
         let mut keys = api::stamp::Stamp::own().release_keys;
         if let Some(file) = file {
             let more = signature::keys_in(&cli::support::input::setting(file)?);
@@ -40,7 +40,7 @@ impl Trust<'_> {
 }
 
 /// A release, or one file.
-pub(super) struct Source {
+pub(crate) struct Source {
     /// The URL or the directory that holds the files.
     location: String,
     /// The query of a file's URL, with its question mark.
@@ -60,7 +60,7 @@ fn invalid(text: String) -> ApiError {
 
 impl Source {
     /// Downloads go into `downloads`, which is removed with this value.
-    pub(super) fn open(typed: &str, trust: &Trust<'_>, downloads: &Path) -> Result<Source> {
+    pub(crate) fn open(typed: &str, trust: &Trust<'_>, downloads: &Path) -> Result<Source> {
         let source =
             Source::find(typed, if let Trust::Digest(digest) = trust { Some(digest) } else { None }, downloads)?;
         let is_listed = source.file.as_ref().is_none_or(|file| source.checksums.contains_key(file));
@@ -158,6 +158,22 @@ impl Source {
         let absent =
             || invalid(format!("{}/{CHECKSUMS} lists no package or tarball for {architecture}", shown(&self.location)));
         let name = listed.ok_or_else(absent)?.to_owned();
+        self.verify(name)
+    }
+
+    /// The checked file of this name in a release, or the one file that was given.
+    pub(crate) fn file_named(&mut self, name: &str) -> Result<PathBuf> {
+        if self.file.is_none() && !self.checksums.contains_key(name) {
+            bail!(invalid(format!("{}/{CHECKSUMS} does not list {name}", shown(&self.location))));
+        }
+        let name = self.file.as_deref().unwrap_or(name).to_owned();
+        if !is_url(&self.location) && !Path::new(&self.location).join(&name).exists() {
+            bail!(invalid(format!("{}/{name} does not exist", self.location)));
+        }
+        self.verify(name).map(|(file, _)| file)
+    }
+
+    fn verify(&mut self, name: String) -> Result<(PathBuf, Digest)> {
         if let Some(known) = self.verified.get(&name) {
             return Ok(known.clone());
         }

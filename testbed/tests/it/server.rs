@@ -5,9 +5,10 @@ use std::path::Path;
 use testbed::cluster::FEW_LAYERS;
 use testbed::load::Load;
 use testbed::scenario::deploys::release_app;
+use testbed::server::first_url::{self, Layers, RELEASE};
 use testbed::server::journey::{self, Options};
-use testbed::server::{self, Container, Init, Laptop};
-use testbed::{Cluster, Hosts, shell};
+use testbed::server::{self, Container, Init, Laptop, Server as _};
+use testbed::{Cluster, Hosts, release, shell};
 use testkit::TempDir;
 
 use crate::ANSWER;
@@ -39,6 +40,21 @@ fn cluster_lives_under_systemd_from_install_to_purge() {
     let layers = ["run", "git", "static", "python", "installer", "build", "pgbouncer", "postgresql-18"];
     let (mut container, laptop) = boot(&srv, &["1", "2"], &layers);
     journey::run(&mut container, &laptop, OPTIONS);
+}
+
+#[test]
+fn cluster_starts_from_the_layers_of_a_release_with_no_mirror_in_reach() {
+    let srv = first_url::stage();
+    let server = first_url::boot(&srv, Layers::Shipped);
+    let _ = server.sh(&format!("apt install --yes {RELEASE}/slipway_*.deb")).ok();
+    let init = format!("slipway init --data-dir /srv/slipway --layers {RELEASE}/forged");
+    release::assert_forgeries_are_refused(RELEASE, |script| server.sh(script), || server.sh(&init));
+    let _ = server.sh("test ! -e /etc/slipway/host.json; test ! -e /srv/slipway").ok();
+
+    let _ = first_url::install(&server, Layers::Shipped);
+    let _ = server.sh("test ! -e /srv/slipway/stack/log").ok();
+    let refusal = server.sh("cd /srv/site; slipway resource add redis").failed();
+    assert!(refusal.contains("DEBIAN_MIRROR"), "{refusal}");
 }
 
 fn state_of(observer: &Cluster, host: &str) -> String {

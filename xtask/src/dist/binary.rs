@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use serde::Deserialize;
 
 use super::{output, write};
@@ -124,6 +124,14 @@ impl Binary {
         // The builder's SLIPWAY_* variables must not reach the manual pages.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command
+    }
+
+    /// Have it build stack layers in `stage`, from this machine's mirror. Returns their file.
+    pub(super) fn pack_layers(&self, layers: &[String], stage: &Path) -> Result<PathBuf> {
+        ensure!(self.is_native(), "--layers needs a machine of the binary's architecture");
+        let file = stage.join(format!("slipway-layers-{}-linux-{}.tar.gz", self.version, self.architecture.debian));
+        output(Command::new(&self.path).arg("pack-layers").arg(stage.join("stack")).arg(&file).args(layers))?;
+        Ok(file)
     }
 
     /// Put the binary, the manual pages and the completions below `prefix`. `zsh` and `fish` are below `share`.
