@@ -93,9 +93,11 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     let upgrading =
         crate::upgrade::serve(config, version, bootstrapping.clone(), &shutdown).context("serve upgrades")?;
     let started = Shutdown::new();
+    let tables = std::sync::Arc::new(health::Tables::default());
     let listening = agent
         .serve_with(|service| {
             let service = crate::operator::serve(metrics.serve(service), config, &store);
+            let service = crate::health::serve(service, config, &tables);
             crate::barrier::serve(service, config, &store, &started)
         })
         .context("serve the host's API")?;
@@ -121,7 +123,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
         follow_hosts(config, &members, &network, &agent, &store, &shutdown)?;
     }
     started.ask();
-    crate::health::start(config, &tenants, &store, &shutdown).context("evaluate conditions")?;
+    crate::health::start(config, &tenants, &store, tables, &shutdown).context("evaluate conditions")?;
     start_bootstrap(config, &agent, &store, bootstrapping, &shutdown).context("start the bootstrap")?;
     log::info!(host:% = config.host; "host started");
     systemd.ready(&agent);

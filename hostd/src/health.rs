@@ -9,10 +9,13 @@ use anyhow::{Result, ensure};
 use api::cell::{HOSTS, PRESENCE};
 use api::health::{CONDITIONS, EVALUATED, LEADER, TRANSITIONS};
 use api::objects::LATEST;
+use api::overview::CLUSTER_STATUS;
 use api::probes::HostProbes;
+use containerd_lite::Agent;
 use health::core::tracker::{self, Update};
 use health::{History, Tables};
 use os::signal::Shutdown;
+use rpc_server::Service;
 use stdx::IntoTree as _;
 use store_client::{Election, Repeat, StoreClient, StoreError, Term, Txn};
 use types::HostId;
@@ -46,8 +49,21 @@ const UPDATES_PER_TXN: usize = 40;
 /// The latest probes; `None` before the first ones.
 type Probes = Arc<Mutex<Option<Vec<HostProbes>>>>;
 
+/// Add the status of the cluster to the host API.
+pub(crate) fn serve(service: Service<Agent>, config: &Config, tables: &Arc<Tables>) -> Service<Agent> {
+    let run_dir = config.run_dir.clone();
+    let tables = Arc::clone(tables);
+    service.on(&CLUSTER_STATUS, move |_, _, known| health::status_with(&run_dir, &tables, known))
+}
+
 /// Competes for the lease, and works while it holds it, until `shutdown`.
-pub(crate) fn start(config: &Config, network: &TenantNetwork, store: &StoreClient, shutdown: &Shutdown) -> Result<()> {
+pub(crate) fn start(
+    config: &Config,
+    network: &TenantNetwork,
+    store: &StoreClient,
+    tables: Arc<Tables>,
+    shutdown: &Shutdown,
+) -> Result<()> {
     let config = config.clone();
     let network = network.clone();
     let store = store.clone().retry_timeout(STORE_TIMEOUT);
@@ -55,7 +71,7 @@ pub(crate) fn start(config: &Config, network: &TenantNetwork, store: &StoreClien
     let election = Election::new(&store, LEADER.key(&[LATEST]), LEADER.encode(&config.host), LEASE_TTL);
     os::thread::spawn("health", move || {
         while let Some(term) = election.campaign(&shutdown) {
-            let ended = lead(&config, &network, &store, &term);
+            let ended = lead(&config, &network, &store, &tables, &term);
             term.resign();
             if let Err(error) = &ended {
                 log::warn!(error:% = format!("{error:#}"); "this host does not evaluate conditions");
@@ -68,17 +84,16 @@ pub(crate) fn start(config: &Config, network: &TenantNetwork, store: &StoreClien
 }
 
 /// Work until the term ends. Its watches and threads end with it.
-fn lead(config: &Config, network: &TenantNetwork, unfenced: &StoreClient, term: &Term) -> Result<()> {
+fn lead(config: &Config, network: &TenantNetwork, unfenced: &StoreClient, tables: &Tables, term: &Term) -> Result<()> {
     log::info!("this host evaluates the cluster's conditions");
     let (store, end) = (term.store(), term.end());
     let history = History::follow(store, end)?;
-    let tables = Tables::follow(store, end)?;
     let probes = start_probes(config, store, end)?;
     start_alerts(config, network, unfenced, term)?;
     let mut recorded_ms = 0;
     let mut failures = 0;
     loop {
-        let mut seen = match observe(config, store, &tables) {
+        let mut seen = match observe(config, store, tables) {
             Ok(seen) => seen,
             Err(error) if failures == FAILURES_MAX => return Err(error),
             Err(error) => {

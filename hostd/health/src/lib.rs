@@ -6,6 +6,7 @@
 //! - One host daemon does so periodically, with the [`History`] of crashes and deployments and with the network probes.
 //!   [`core::tracker`] compares each report with the stored conditions, and decides when an alert fires and resolves.
 //! - [`status`] does so on request, also without a quorum. It adds the stored conditions of the checks that it did not run.
+//!   The work is left to the host's daemon if that responds, because it keeps the large [`Tables`] between requests.
 //!
 //! **Invariant:** a check that could not run resolves nothing: its conditions stay as they were last observed.
 #![warn(missing_docs)]
@@ -21,8 +22,8 @@ use std::path::Path;
 
 use api::health::{EVALUATED, conditions};
 use api::objects::LATEST;
-use api::overview::{ANSWER_MAX, ClusterStatus};
-use rpc::CallError;
+use api::overview::{ANSWER_MAX, CLUSTER_STATUS, ClusterStatus};
+use rpc::{CallError, Client};
 use store_client::{StoreClient, StoreError};
 use types::HostId;
 use types::condition::Condition;
@@ -32,6 +33,9 @@ pub use self::core::report::Report;
 pub use history::History;
 pub use observe::{Tables, observe};
 
+/// Timeout for a daemon to collect the status. It may wait for the hosts twice, for the controller and for the store.
+const DAEMON_ANSWER_MAX: std::time::Duration = ANSWER_MAX.saturating_mul(5);
+
 /// Collect the status and the conditions from the host with this run directory. `known` lists the expected hosts.
 ///
 /// # Errors
@@ -40,8 +44,28 @@ pub fn status<E: From<CallError> + From<StoreError>>(
     run_dir: &Path,
     known: BTreeSet<HostId>,
 ) -> Result<ClusterStatus, E> {
+    // A daemon that hangs fails here, within the short timeout of the store.
+    if api::overview::store(run_dir)?.leader.is_some() {
+        let daemon = Client::socket(&api::paths::host_socket(run_dir)).timeout(Some(DAEMON_ANSWER_MAX));
+        // One that is starting, or is of an earlier version, does not serve this.
+        if let Ok(status) = daemon.call(&CLUSTER_STATUS, &[], &known) {
+            return Ok(status);
+        }
+    }
+    status_with(run_dir, &Tables::default(), known)
+}
+
+/// The same in this process. Only the rows that have changed since the last use of `tables` are read.
+///
+/// # Errors
+/// As for [`status`].
+pub fn status_with<E: From<CallError> + From<StoreError>>(
+    run_dir: &Path,
+    tables: &Tables,
+    known: BTreeSet<HostId>,
+) -> Result<ClusterStatus, E> {
     let store = StoreClient::new(&api::paths::store_socket(run_dir)).retry_timeout(ANSWER_MAX);
-    let seen = observe::<E>(run_dir, &store, &Tables::default(), known)?;
+    let seen = observe::<E>(run_dir, &store, tables, known)?;
     let mut report = core::check(&seen);
     let mut stored = Vec::new();
     if seen.cluster.store.leader.is_some() {

@@ -5,6 +5,7 @@ mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use api::acme;
 use api::cell::{LEADERS, ONEOFFS};
@@ -111,7 +112,8 @@ fn objects(
     if hosts.len() < cluster.hosts.len() {
         present.extend(gaps.allow(&["host/"], api::cell::PRESENCE.select(store, |row| Some(row.value.host)))?);
     }
-    let newest = *gaps.allow(&["router/"], tables.newest_instance.get(store))?;
+    gaps.allow(&["router/"], tables.instances.get(store))?;
+    let newest = tables.instances.newest_revision();
     let observers = gaps.allow(&["router/"], OBSERVERS.list(store, &[]))?.0;
     let routers =
         Vec::from_iter(observers.iter().filter_map(|row| Some((JobId::parse(&row.id).ok()?.host()?, row.value))));
@@ -163,7 +165,7 @@ fn updates(store: &StoreClient) -> Result<Updates, StoreError> {
     })
 }
 
-fn note_outdated_layers(apps: &mut BTreeMap<AppId, AppState>, formations: &[FormationSpec], updates: &Updates) {
+fn note_outdated_layers(apps: &mut BTreeMap<AppId, AppState>, formations: &[Arc<FormationSpec>], updates: &Updates) {
     for formation in formations {
         let Some(app) = apps.get_mut(&formation.app).filter(|app| app.release.as_ref() == Some(&formation.release))
         else {
@@ -193,12 +195,12 @@ fn additions(store: &StoreClient) -> Result<Vec<ResourceOperation>, StoreError> 
 fn apps(
     store: &StoreClient,
     tables: &Tables,
-    formations: &[FormationSpec],
-    routes: &[Route],
+    formations: &[Arc<FormationSpec>],
+    routes: &[Arc<Route>],
     deploying: &BTreeSet<String>,
 ) -> Result<BTreeMap<AppId, AppState>, StoreError> {
     let mut apps = BTreeMap::new();
-    for app in tables.apps.get(store)?.iter() {
+    for app in tables.apps.get(store)? {
         let resource = app.datastore().map(|_| RESOURCES.get(store, &[app.id.as_str()])).transpose()?.flatten();
         let state = AppState {
             name: app.name.clone(),
@@ -230,7 +232,7 @@ fn apps(
 /// A router that is frozen or does not start loses its row as an observer.
 fn without_router(
     store: &StoreClient,
-    formations: &[FormationSpec],
+    formations: &[Arc<FormationSpec>],
     hosts: &[&Host],
 ) -> Result<BTreeSet<HostId>, StoreError> {
     let observers = OBSERVERS.list(store, &[])?.0;
@@ -244,7 +246,7 @@ fn without_router(
 }
 
 /// A scheduler that is frozen or does not start loses its row as the leader.
-fn lacks_scheduler(store: &StoreClient, formations: &[FormationSpec]) -> Result<bool, StoreError> {
+fn lacks_scheduler(store: &StoreClient, formations: &[Arc<FormationSpec>]) -> Result<bool, StoreError> {
     let name = api::scheduling::SERVICE;
     let is_installed = formations.iter().any(|formation| formation.app_name.as_str() == name);
     Ok(is_installed && store.get(&LEADERS.key(&[name]))?.is_none())
@@ -270,28 +272,30 @@ fn blocked_shards(store: &StoreClient) -> Result<BTreeMap<String, (u64, String)>
 
 fn tasks(store: &StoreClient, tables: &Tables) -> Result<Vec<ScheduledTask>, StoreError> {
     let mut blocked = blocked_shards(store)?;
-    let (scheduled, progress) = (tables.tasks.get(store)?, tables.progress.get(store)?);
-    let all = scheduled.iter().map(|row| {
-        let task = &row.value;
-        let progress = progress.get(&row.id).filter(|progress| progress.task_id == task.id);
+    let scheduled = tables.tasks.get(store)?;
+    let progress = tables.progress.get(store)?;
+    let progress = progress.iter().map(|row| (&row.id, &row.value)).into_map();
+    let all = scheduled.iter().map(|task| {
+        let progress = progress.get(&task.row_id).filter(|progress| progress.task_id == task.task_id);
         let processed_ms = progress.map_or(0, |progress| progress.due_ms);
         ScheduledTask {
             app: task.app.clone(),
-            name: task.name.to_string(),
-            due_ms: calendar::timetable::next(&task.schedule, processed_ms.max(task.since_ms)),
+            name: task.name.clone(),
+            due_ms: task.due_ms(processed_ms),
             processed_ms,
             overlap: task.overlap,
             active_ms: progress.and_then(|progress| progress.live.first()).map(|run| run.began_ms),
-            blocked: blocked.remove(&task.id),
+            blocked: blocked.remove(&task.task_id),
             ended: progress.map(|progress| progress.ended.clone()).unwrap_or_default(),
         }
     });
     Ok(all.collect())
 }
 
-fn domains(store: &StoreClient, tables: &Tables, routes: &[Route]) -> Result<Vec<Domain>, StoreError> {
+fn domains(store: &StoreClient, tables: &Tables, routes: &[Arc<Route>]) -> Result<Vec<Domain>, StoreError> {
     let settings = acme::SETTINGS.get(store, &[acme::OWN])?;
     let certificates = tables.certificates.get(store)?;
+    let certificates = certificates.iter().map(|row| (&row.id, &row.value)).into_map();
     let orders =
         acme::ORDERS.select(store, Some)?.into_iter().filter(|row| settings.is_some() && row.value.failures > 0);
     let mut errors = orders.map(|row| (row.id, row.value)).into_map();
@@ -313,7 +317,7 @@ fn domains(store: &StoreClient, tables: &Tables, routes: &[Route]) -> Result<Vec
     Ok(all.collect())
 }
 
-fn traffic(run_dir: &Path, hosts: &[&Host], routes: &[Route]) -> Option<BTreeMap<AppId, Traffic>> {
+fn traffic(run_dir: &Path, hosts: &[&Host], routes: &[Arc<Route>]) -> Option<BTreeMap<AppId, Traffic>> {
     let hosts = hosts.iter().map(|host| host.id.clone());
     let answers = ask_all(run_dir, hosts, ANSWER_MAX, |host| host.call(&api::metrics::RECENT_TRAFFIC, &[], &()));
     let mut all: Option<BTreeMap<AppId, Traffic>> = None;
@@ -327,7 +331,7 @@ fn traffic(run_dir: &Path, hosts: &[&Host], routes: &[Route]) -> Option<BTreeMap
         }
     }
     // Maintenance mode answers with 503 on purpose.
-    for app in routes.iter().filter(|route| route.policy.maintenance).filter_map(Route::app) {
+    for app in routes.iter().filter(|route| route.policy.maintenance).filter_map(|route| route.app()) {
         all.as_mut()?.remove(&app);
     }
     all

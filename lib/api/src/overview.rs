@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rpc::Endpoint;
 use rpc::client::{CallError, Client};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,9 @@ use crate::paths;
 
 /// Timeout for a status request to a host or the store.
 pub const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+/// Have a host's daemon collect the status with its conditions. The body lists the expected hosts.
+pub const CLUSTER_STATUS: Endpoint<BTreeSet<HostId>, ClusterStatus> = Endpoint::post("/host/cluster-status");
 
 /// The status of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -138,7 +142,7 @@ impl ClusterStatus {
     pub fn look<E: From<CallError> + From<StoreError>>(
         run_dir: &Path,
         known: BTreeSet<HostId>,
-        formations: impl FnOnce() -> Result<Arc<Vec<FormationSpec>>, StoreError>,
+        formations: impl FnOnce() -> Result<Vec<Arc<FormationSpec>>, StoreError>,
         mut unread: impl FnMut(Part, StoreError) -> Result<(), StoreError>,
     ) -> Result<ClusterStatus, E> {
         let store = store(run_dir)?;
@@ -259,7 +263,10 @@ pub fn draining(run_dir: &Path) -> Result<BTreeSet<HostId>, StoreError> {
 }
 
 /// The process types that cannot run as desired, by `APP/TYPE`.
-fn trouble(run_dir: &Path, formations: &[FormationSpec]) -> Result<BTreeMap<String, ProcessCondition>, StoreError> {
+fn trouble(
+    run_dir: &Path,
+    formations: &[Arc<FormationSpec>],
+) -> Result<BTreeMap<String, ProcessCondition>, StoreError> {
     let store = client(run_dir);
     let names: BTreeMap<&AppId, &AppName> = formations.iter().map(|one| (&one.app, &one.app_name)).into_map();
     let mut found = BTreeMap::new();

@@ -1,87 +1,168 @@
-//! The large tables that an observation needs. A periodic observer reads one again only after it has changed.
+//! The large tables that an observation needs. They are kept from one observation to the next, which reads only the rows that have
+//! changed. Each observation compares them with the store first, so none is out of date, and nothing runs between two observations.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use api::cell::{FORMATIONS, TASK_PROGRESS, TASKS};
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::discovery::INSTANCES;
 use api::objects::{APPS, ROUTES};
-use os::signal::Shutdown;
 use stdx::IntoTree as _;
+use store_client::barrier::Fingerprint;
 use store_client::table::Row;
-use store_client::{Changed, StoreClient, StoreError};
+use store_client::{Record, StoreClient, StoreError};
+use types::AppId;
 use types::app::App;
-use types::cell::{FormationSpec, Task, TaskProgress};
+use types::cell::{FormationSpec, Overlap, Task, TaskProgress};
 use types::route::Route;
+
+/// The number of changed rows above which reading the whole table takes less than a request for each.
+const SINGLE_READS_MAX: usize = 50;
+
+/// The part of a record that checks use; `None` if they have no use for it.
+type Keep<T> = fn(&Record) -> Result<Option<T>, StoreError>;
 
 /// The parts of one table that checks use.
 #[derive(Debug)]
 pub(super) struct Kept<T> {
-    read: fn(&StoreClient) -> Result<T, StoreError>,
     prefix: &'static str,
-    changed: Option<Changed>,
-    last: RefCell<Option<Arc<T>>>,
+    keep: Keep<T>,
+    copy: Mutex<Copy<T>>,
+}
+
+#[derive(Debug)]
+struct Copy<T> {
+    fingerprint: Fingerprint,
+    /// The revision and the kept part of each record, by its key.
+    rows: BTreeMap<String, (u64, Option<Arc<T>>)>,
 }
 
 impl<T> Kept<T> {
-    fn new(prefix: &'static str, read: fn(&StoreClient) -> Result<T, StoreError>) -> Kept<T> {
-        Kept { read, prefix, changed: None, last: RefCell::default() }
+    fn new(prefix: &'static str, keep: Keep<T>) -> Kept<T> {
+        Kept { prefix, keep, copy: Mutex::new(Copy { fingerprint: Fingerprint::default(), rows: BTreeMap::new() }) }
     }
 
-    fn follow(self, store: &StoreClient, shutdown: &Shutdown) -> io::Result<Kept<T>> {
-        Ok(Kept { changed: Some(store.changed(&[self.prefix], shutdown)?), ..self })
+    /// The rows, in the order of their keys. They include every change from before the call.
+    pub(super) fn get(&self, store: &StoreClient) -> Result<Vec<Arc<T>>, StoreError> {
+        let mut copy = self.copy.lock().unwrap_or_else(PoisonError::into_inner);
+        // The fingerprint is older than the rows that are read after it, so the next call notices a change in between.
+        if let Some(fingerprint) = store.compare(&[self.prefix], &copy.fingerprint)? {
+            self.update(store, &mut copy.rows)?;
+            copy.fingerprint = fingerprint;
+        }
+        Ok(copy.rows.values().filter_map(|(_, kept)| kept.clone()).collect())
     }
 
-    pub(super) fn get(&self, store: &StoreClient) -> Result<Arc<T>, StoreError> {
-        let is_changed = self.changed.as_ref().is_some_and(Changed::take);
-        let last = self.last.take().filter(|_| !is_changed);
-        let now = last.map_or_else(|| (self.read)(store).map(Arc::new), Ok)?;
-        self.last.replace(Some(Arc::clone(&now)));
-        Ok(now)
+    fn update(
+        &self,
+        store: &StoreClient,
+        rows: &mut BTreeMap<String, (u64, Option<Arc<T>>)>,
+    ) -> Result<(), StoreError> {
+        let entry = |record: Record| {
+            let kept = (self.keep)(&record)?.map(Arc::new);
+            Ok::<_, StoreError>((record.key, (record.revision, kept)))
+        };
+        let mut revisions = BTreeMap::new();
+        if !rows.is_empty() {
+            for record in store.scan(self.prefix).keys_only() {
+                let record = record?;
+                revisions.insert(record.key, record.revision);
+            }
+        }
+        rows.retain(|key, (revision, _)| revisions.get(key) == Some(revision));
+        if rows.is_empty() || revisions.len() - rows.len() > SINGLE_READS_MAX {
+            *rows = store.select(self.prefix, |record| entry(record).map(Some))?.0.into_iter().into_map();
+            return Ok(());
+        }
+        for key in revisions.keys() {
+            if !rows.contains_key(key)
+                && let Some(record) = store.get(key)?
+            {
+                let (key, row) = entry(record)?;
+                rows.insert(key, row);
+            }
+        }
+        Ok(())
+    }
+
+    /// The revision of the newest row at the last [`Kept::get`].
+    pub(super) fn newest_revision(&self) -> u64 {
+        let copy = self.copy.lock().unwrap_or_else(PoisonError::into_inner);
+        copy.rows.values().map(|(revision, _)| *revision).max().unwrap_or(0)
     }
 }
 
-/// The tables. The default is for one observation, and reads each once.
+/// A task that is on a schedule.
+#[derive(Debug)]
+pub(super) struct Timetable {
+    /// The id of its row, and of its progress.
+    pub(super) row_id: String,
+    pub(super) task_id: String,
+    pub(super) app: AppId,
+    pub(super) name: String,
+    pub(super) overlap: Overlap,
+    schedule: String,
+    since_ms: u64,
+    /// The last argument of [`Timetable::due_ms`], with its result. A search can take a tenth of a millisecond.
+    last_due: Mutex<Option<(u64, Option<u64>)>>,
+}
+
+impl Timetable {
+    fn of(Row { id, value: task, .. }: Row<Task>) -> Option<Timetable> {
+        if task.schedule.is_empty() || task.paused {
+            return None;
+        }
+        Some(Timetable {
+            row_id: id,
+            task_id: task.id,
+            app: task.app,
+            name: task.name.to_string(),
+            overlap: task.overlap,
+            schedule: task.schedule,
+            since_ms: task.since_ms,
+            last_due: Mutex::default(),
+        })
+    }
+
+    /// The first time at which it is due after `processed_ms`.
+    pub(super) fn due_ms(&self, processed_ms: u64) -> Option<u64> {
+        let mut last = self.last_due.lock().unwrap_or_else(PoisonError::into_inner);
+        match *last {
+            Some((known_ms, due_ms)) if known_ms == processed_ms => due_ms,
+            _ => {
+                last.insert((processed_ms, calendar::timetable::next(&self.schedule, processed_ms.max(self.since_ms))))
+                    .1
+            }
+        }
+    }
+}
+
+/// The tables. The default has read nothing yet.
 #[derive(Debug)]
 pub struct Tables {
-    pub(super) formations: Kept<Vec<FormationSpec>>,
-    pub(super) routes: Kept<Vec<Route>>,
-    pub(super) apps: Kept<Vec<App>>,
-    /// The tasks that are on a schedule.
-    pub(super) tasks: Kept<Vec<Row<Task>>>,
-    pub(super) progress: Kept<BTreeMap<String, TaskProgress>>,
-    pub(super) certificates: Kept<BTreeMap<String, CertificateRecord>>,
-    /// The revision of the newest instance.
-    pub(super) newest_instance: Kept<u64>,
+    pub(super) formations: Kept<FormationSpec>,
+    pub(super) routes: Kept<Route>,
+    pub(super) apps: Kept<App>,
+    pub(super) tasks: Kept<Timetable>,
+    pub(super) progress: Kept<Row<TaskProgress>>,
+    pub(super) certificates: Kept<Row<CertificateRecord>>,
+    /// Only their revisions.
+    pub(super) instances: Kept<()>,
 }
 
 impl Default for Tables {
     fn default() -> Tables {
         Tables {
-            formations: Kept::new(FORMATIONS.prefix(), |store| {
-                FORMATIONS.select(store, |row| Some(row.value.without_values()))
+            formations: Kept::new(FORMATIONS.prefix(), |record| {
+                Ok(Some(FORMATIONS.decode(record)?.value.without_values()))
             }),
-            routes: Kept::new(ROUTES.prefix(), |store| ROUTES.select(store, |row| Some(row.value))),
-            apps: Kept::new(APPS.prefix(), |store| APPS.select(store, |row| Some(without_labels(row.value)))),
-            tasks: Kept::new(TASKS.prefix(), |store| {
-                TASKS.select(store, |mut row| {
-                    row.value.template.spec.drop_values();
-                    Some(row).filter(|row| !row.value.schedule.is_empty() && !row.value.paused)
-                })
-            }),
-            progress: Kept::new(TASK_PROGRESS.prefix(), |store| {
-                Ok(TASK_PROGRESS.select(store, |row| Some((row.id, row.value)))?.into_iter().into_map())
-            }),
-            certificates: Kept::new(CERTIFICATES.prefix(), |store| {
-                Ok(CERTIFICATES.select(store, |row| Some((row.id, row.value)))?.into_iter().into_map())
-            }),
-            newest_instance: Kept::new(INSTANCES.prefix(), |store| {
-                let mut records = store.scan(INSTANCES.prefix()).keys_only();
-                records.try_fold(0, |newest, record| Ok(record?.revision.max(newest)))
-            }),
+            routes: Kept::new(ROUTES.prefix(), |record| Ok(Some(ROUTES.decode(record)?.value))),
+            apps: Kept::new(APPS.prefix(), |record| Ok(Some(without_labels(APPS.decode(record)?.value)))),
+            tasks: Kept::new(TASKS.prefix(), |record| Ok(Timetable::of(TASKS.decode(record)?))),
+            progress: Kept::new(TASK_PROGRESS.prefix(), |record| TASK_PROGRESS.decode(record).map(Some)),
+            certificates: Kept::new(CERTIFICATES.prefix(), |record| CERTIFICATES.decode(record).map(Some)),
+            instances: Kept::new(INSTANCES.prefix(), |_| Ok(None)),
         }
     }
 }
@@ -92,23 +173,4 @@ fn without_labels(mut app: App) -> App {
         app.meta.clear();
     }
     app
-}
-
-impl Tables {
-    /// Tables for repeated observations, until `shutdown`.
-    ///
-    /// # Errors
-    /// If a thread cannot be started.
-    pub fn follow(store: &StoreClient, shutdown: &Shutdown) -> io::Result<Tables> {
-        let once = Tables::default();
-        Ok(Tables {
-            formations: once.formations.follow(store, shutdown)?,
-            routes: once.routes.follow(store, shutdown)?,
-            apps: once.apps.follow(store, shutdown)?,
-            tasks: once.tasks.follow(store, shutdown)?,
-            progress: once.progress.follow(store, shutdown)?,
-            certificates: once.certificates.follow(store, shutdown)?,
-            newest_instance: once.newest_instance.follow(store, shutdown)?,
-        })
-    }
 }
