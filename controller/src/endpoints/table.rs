@@ -181,6 +181,7 @@ fn with_storage(service: Service<Controller>) -> Service<Controller> {
         .on(&endpoints::RESTORE_OBJECT, |c, call, body| restore::object(c, call, &body))
         .on(&endpoints::RESTORE_END, |c, call, ()| restore::end(c, call))
         .lines(&endpoints::BACKUP_OBJECTS, |c, call, (), out| backup::objects(c, call, out))
+        .lines(&endpoints::BACKUP_LINES, backup::lines)
         .on(&endpoints::BACKUPS, |c, _, ()| scheduled_backups::status(c))
         .on(&endpoints::BACKUPS_RESUME, |c, call, ()| scheduled_backups::resume(c, call))
         .on(&endpoints::BACKUPS_OFF, |c, call, ()| scheduled_backups::turn_off(c, call))

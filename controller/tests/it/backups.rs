@@ -3,7 +3,7 @@
 use std::io::{Cursor, Read as _};
 
 use api::backup::BackupIndex;
-use api::controller::{self as endpoints, BackupObject, BackupStatus, ClusterBackup};
+use api::controller::{self as endpoints, BackupLine, BackupObject, BackupStatus, ClusterBackup};
 use http1::Method;
 use rpc::CallError;
 use rpc::client::{Body, Response};
@@ -373,4 +373,43 @@ fn fuzz_backup() {
         bytes[at] ^= 1 << rng.below(4);
         assert!(verify(&bytes).is_err(), "byte {at} changed");
     }
+}
+
+/// The digests of a backup's histories, and the apps of the releases that it has sent.
+fn histories(world: &World, known: &[String]) -> (Vec<String>, Vec<String>) {
+    let mut digests = Vec::new();
+    let mut senders = Vec::new();
+    for line in world.client.lines(&endpoints::BACKUP_LINES, &[], &[], &known.to_vec()).unwrap() {
+        match line.unwrap() {
+            BackupLine::History(digest) => digests.push(digest),
+            BackupLine::Object(object) => {
+                if let BackupObject::Release(release) = *object {
+                    senders.push(release.app_id.to_string());
+                }
+            }
+        }
+    }
+    (digests, senders)
+}
+
+#[test]
+fn history_is_sent_again_only_for_an_app_whose_releases_or_deployments_have_changed() {
+    let world = World::new();
+    let [blog, shop] = ["blog", "shop"].map(|name| world.app(name).id.to_string());
+    world.release("shop", &["web"], &[]);
+    let unused = world.release("blog", &["web"], &[("KEY", "leaked")]);
+    let (mut known, sent) = histories(&world, &[]);
+    assert_eq!(sent, [blog.clone(), shop]);
+    assert_eq!(histories(&world, &known), (known.clone(), Vec::new()));
+    let mut assert_only_blog_is_sent = |releases: usize| {
+        let (digests, sent) = histories(&world, &known);
+        assert_eq!(sent, vec![blog.clone(); releases]);
+        known = digests;
+    };
+    let next = world.release("blog", &["web"], &[]);
+    assert_only_blog_is_sent(2);
+    world.ended(&world.deploy("blog", &next).unwrap());
+    assert_only_blog_is_sent(2);
+    world.client.call(&endpoints::RELEASE_DELETE, &["blog", unused.id.as_str()], &()).unwrap();
+    assert_only_blog_is_sent(1);
 }

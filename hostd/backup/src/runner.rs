@@ -1,7 +1,7 @@
 //! Starts a thread for each operation of this host. One host also takes the unassigned operations, and keeps the schedule.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use types::HostId;
 use crate::context::{Options, Result, now_ms};
 use crate::core::catalog::CLUSTER;
 use crate::core::schedule;
+use crate::save::Histories;
 use crate::task::{self, Task};
 use crate::{drill, restore, save, setup, volumes};
 
@@ -46,12 +47,17 @@ pub fn run(options: Options, shutdown: &Shutdown) -> std::io::Result<()> {
     let shutdown = shutdown.clone();
     os::thread::spawn("backups", move || {
         crate::restic::remove_leftovers(&options.dir());
-        let mut runner = Runner { options: Arc::new(options), shutdown, threads: BTreeMap::new() };
+        let mut runner =
+            Runner { options: Arc::new(options), histories: Arc::default(), shutdown, threads: BTreeMap::new() };
         while !runner.shutdown.asked() {
             let pause = runner.pass().unwrap_or_else(|error| {
                 log::debug!(error:% = error; "cannot check for backup operations");
                 TICK
             });
+            if pause == IDLE && runner.threads.is_empty() {
+                // This host does not write the next backup.
+                runner.histories = Arc::default();
+            }
             let _ = changed.wait(if runner.threads.is_empty() { pause } else { TICK });
         }
     })
@@ -60,6 +66,7 @@ pub fn run(options: Options, shutdown: &Shutdown) -> std::io::Result<()> {
 
 struct Runner {
     options: Arc<Options>,
+    histories: Arc<Mutex<Histories>>,
     shutdown: Shutdown,
     threads: BTreeMap<String, JoinHandle<()>>,
 }
@@ -90,8 +97,9 @@ impl Runner {
             if is_ours && !self.threads.contains_key(id) && !must_wait(&value.operation, &open) {
                 let options = Arc::clone(options);
                 let shutdown = self.shutdown.clone();
+                let histories = Arc::clone(&self.histories);
                 let own = id.clone();
-                let thread = os::thread::spawn("backup", move || execute(&options, &shutdown, &own));
+                let thread = os::thread::spawn("backup", move || execute(&options, &histories, &shutdown, &own));
                 self.threads.insert(id.clone(), thread.map_err(crate::context::failed("start a thread"))?);
             }
         }
@@ -139,9 +147,9 @@ impl Runner {
 }
 
 /// Run an operation to its end. If its result cannot be stored, the next pass runs it again.
-fn execute(options: &Options, shutdown: &Shutdown, id: &str) {
+fn execute(options: &Options, histories: &Mutex<Histories>, shutdown: &Shutdown, id: &str) {
     while let Ok(Some(row)) = OPERATIONS.get(&options.store, &[id]) {
-        let task = Task::new(options, shutdown, row.value);
+        let task = Task::new(options, histories, shutdown, row.value);
         let error = task.check().and_then(|()| work(&task)).err();
         if task.check().is_err() {
             return;

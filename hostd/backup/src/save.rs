@@ -1,6 +1,7 @@
 //! One backup: the volumes on their hosts, the datastores, the cluster's objects, and then retention.
 
 mod datastores;
+mod histories;
 mod objects;
 
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ use api::controller::{BackupWork, HostStep};
 use stdx::IntoTree as _;
 use types::{ApiError, Fault};
 
+pub(crate) use self::histories::Histories;
 pub(crate) use self::objects::fingerprint;
 use crate::context::{Result, failed, now_ms};
 use crate::core::schedule;

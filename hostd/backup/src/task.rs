@@ -1,6 +1,7 @@
 //! One operation as its host runs it: progress, steps on other hosts, and the result.
 
 use std::collections::BTreeSet;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use api::backup_tables::{OPERATIONS, OperationRecord};
@@ -14,6 +15,7 @@ use store_client::{Repeat, Txn};
 use types::{ApiError, Code, HostId};
 
 use crate::context::{Options, Result, now_ms, transient};
+use crate::save::Histories;
 
 /// Interval between checks of a condition that an operation waits for.
 const POLL: Duration = Duration::from_millis(250);
@@ -26,6 +28,8 @@ pub(crate) const LINE_CHARS_MAX: usize = 1_000;
 
 pub(crate) struct Task<'a> {
     pub(crate) options: &'a Options,
+    /// The histories of this host's last backup.
+    pub(crate) histories: &'a Mutex<Histories>,
     shutdown: &'a Shutdown,
     /// The row as it was when this attempt began.
     pub(crate) record: OperationRecord,
@@ -49,8 +53,13 @@ fn add_line(lines: &mut Vec<String>, text: &str) {
 }
 
 impl<'a> Task<'a> {
-    pub(crate) fn new(options: &'a Options, shutdown: &'a Shutdown, record: OperationRecord) -> Task<'a> {
-        Task { options, shutdown, record }
+    pub(crate) fn new(
+        options: &'a Options,
+        histories: &'a Mutex<Histories>,
+        shutdown: &'a Shutdown,
+        record: OperationRecord,
+    ) -> Task<'a> {
+        Task { options, histories, shutdown, record }
     }
 
     pub(crate) fn id(&self) -> &str {

@@ -60,7 +60,9 @@ pub(crate) mod users;
 pub use host_api::logs::{LogMessage, LogStream};
 pub use host_api::objects::VolumeMove;
 
-pub use backups::{BackupFormation, BackupHead, BackupObject, BackupStatus, ClusterBackup, ClusterRestore, Restored};
+pub use backups::{
+    BackupFormation, BackupHead, BackupLine, BackupObject, BackupStatus, ClusterBackup, ClusterRestore, Restored,
+};
 pub use bodies::{
     AbortDeployment, AppRename, AuditEntry, Deleted, HowToDeploy, Job, KeptImage, MadeToken, MetaUpdate, NewApp,
     NewArtifact, NewDeployment, NewFormation, NewJob, NewLayers, NewRelease, NewScale, NewSshKey, NewTask, NewToken,
@@ -762,6 +764,9 @@ endpoints! {
     RESTORE_END: post "/restores/:backup/end" ["staged"], Needs::Cluster, () => ClusterRestore, risks(Risk::Restore, "restored a backup");
     /// Stream the objects of a backup without their layers, and with git repositories. Secrets are in plaintext.
     BACKUP_OBJECTS: get "/backup/objects" ["format"], Needs::Cluster, () => Lines<BackupObject>,
+        reveals("all secrets of all apps", "exported all apps with their secrets");
+    /// The same, with the releases and deployments of each app under a digest. They are left out if the body has that digest.
+    BACKUP_LINES: post "/backup/objects" ["format"], Needs::Cluster, Vec<String> => Lines<BackupLine>,
         reveals("all secrets of all apps", "exported all apps with their secrets");
     /// Get the settings and the state of scheduled backups.
     BACKUPS: get "/backups", Needs::Cluster, () => ScheduledBackups, READS;

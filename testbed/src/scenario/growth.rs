@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::cell::{CLAIMS, ENDED, HOSTS};
-use api::controller::{self as endpoints, NewApp, NewArtifact, NewFormation, NewRelease};
+use api::controller::{self as endpoints, BackupLine, NewApp, NewArtifact, NewFormation, NewRelease};
 use http1::Method;
 use os::signal::Shutdown;
 use rpc::Client;
@@ -51,9 +51,11 @@ pub fn run(apps: usize, rounds: u32, memory_mb: Option<u64>) -> String {
     let mut clusters = sizes.map(|_| Cluster::start(Options { memory_mb, ..Options::default() }));
     let sites = [0, 1].map(|at| fill(&clusters[at], sizes[at], rounds, &shutdown));
     let mut times: BTreeMap<&str, [Vec<Duration>; 2]> = BTreeMap::new();
+    let mut histories = [Vec::new(), Vec::new()];
     for round in 0..rounds {
         for at in 0..2 {
-            for (command, took) in measure(&clusters[at], &sites[at], round) {
+            let backup = measure_backup(&clusters[at], &mut histories[at], round);
+            for (command, took) in backup.into_iter().chain(measure(&clusters[at], &sites[at], round)) {
                 times.entry(command).or_default()[at].push(took);
             }
         }
@@ -177,11 +179,7 @@ fn measure(cluster: &Cluster, site: &App<'_>, round: u32) -> Vec<(&'static str, 
     };
     let run = |line: String| took(cluster.slipway(&Vec::from_iter(line.split(' '))));
     site.change(&[("round.txt", &round.to_string())]);
-    let snapshot = os::clock::now();
-    let objects = cluster.controller().request(&Method::Get, endpoints::BACKUP_OBJECTS.path, &[], Body::None);
-    assert!(std::io::copy(&mut objects.unwrap(), &mut std::io::sink()).unwrap() > 0);
     vec![
-        ("a backup's snapshot of all objects", os::clock::now().since(snapshot)),
         ("`create`", run(format!("create new{round} --no-remote"))),
         ("`delete`", run(format!("delete doomed{round} --yes"))),
         ("`env set`", run(format!("env set ROUND={round} --app site"))),
@@ -191,6 +189,21 @@ fn measure(cluster: &Cluster, site: &App<'_>, round: u32) -> Vec<(&'static str, 
         ("`status`", cluster.slipway(&["status"]).took),
         ("the dashboard's page of an app", page(cluster, "/apps/app7")),
     ]
+}
+
+/// Read the objects as a scheduled backup does, and change an app meanwhile. `histories` are the digests of the backup before.
+fn measure_backup(cluster: &Cluster, histories: &mut Vec<String>, round: u32) -> Vec<(&'static str, Duration)> {
+    let name = if round == 0 { "the first backup's snapshot of all objects" } else { "a later backup's snapshot" };
+    let start = os::clock::now();
+    let lines = cluster.controller().timeout(None).lines(&endpoints::BACKUP_LINES, &[], &[], histories).unwrap();
+    std::thread::scope(|scope| {
+        let change = scope.spawn(|| cluster.slipway(&["env", "set", &format!("BACKUP={round}"), "--app", "site"]));
+        let digest = |line| if let BackupLine::History(digest) = line { Some(digest) } else { None };
+        *histories = lines.map(Result::unwrap).filter_map(digest).collect();
+        let (snapshot, change) = (os::clock::now().since(start), change.join().unwrap());
+        assert_eq!(change.code, 0, "{change}");
+        vec![(name, snapshot), ("`env set` during a backup", change.took)]
+    })
 }
 
 /// The time of a page of the dashboard, after signing in.

@@ -8,9 +8,9 @@ const PAUSE_MS: u64 = 30_000;
 /// Maximum time between attempts while they fail.
 const PAUSE_MS_MAX: u64 = 120_000;
 
-/// Minimum time between the backups that changes cause, for each app. Each writes all objects, in a fifth of this time if the apps
-/// have a full history.
-const PAUSE_MS_PER_APP: u64 = 200;
+/// Minimum time between the backups that changes cause, for each app. Each reads only the histories that have changed, but writes all
+/// objects, in about a third of this time if the apps have a full history.
+const PAUSE_MS_PER_APP: u64 = 30;
 
 /// Maximum time before a failed drill is repeated.
 const DRILL_RETRY_MS: u64 = 3_600_000;
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn changes_cause_backups_less_often_among_many_apps() {
         let schedule = BackupSchedule { every_s: 3_600, drill_every_s: 0, keep_days: 7 };
-        for (apps, pause_ms) in [(20, 30_000), (1_000, 200_000)] {
+        for (apps, pause_ms) in [(20, 30_000), (1_000, 30_000), (5_000, 150_000)] {
             let latest = Some(api::controller::BackupEntry { apps, ..Default::default() });
             let results = BackupResults { latest, ..BackupResults::default() };
             let is_due = |now_ms| backup(&schedule, &results, "changed", now_ms).is_some();

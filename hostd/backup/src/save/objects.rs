@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{BufWriter, Write as _};
+use std::io::{BufWriter, Write};
 use std::path::Path;
+use std::sync::PoisonError;
 
 use api::backup::Summed;
 use api::backup_tables::{self, SAVED_VOLUMES, Settings};
 use api::blobs::BlobClient;
-use api::controller::{self as endpoints, BackupEntry, BackupHead, BackupObject};
+use api::controller::{self as endpoints, BackupEntry, BackupHead, BackupLine, BackupObject};
 use api::{cell, objects};
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
@@ -16,6 +17,7 @@ use stdx::IntoTree as _;
 use store_client::StoreClient;
 use types::{ApiError, AppId, Digest, Fault};
 
+use super::histories::{Histories, Recording};
 use crate::context::{Result, failed, now_ms, time};
 use crate::core::catalog::{BLOBS, CLUSTER};
 use crate::core::selection;
@@ -83,30 +85,89 @@ struct Seen {
     buckets: BTreeSet<AppId>,
 }
 
-fn write_objects(task: &Task<'_>, path: &Path) -> Result<Seen> {
-    let mut seen = Seen::default();
-    let mut out = BufWriter::new(File::create(path).map_err(failed("write the objects"))?);
-    let format = types::host::STORE_FORMAT.to_string();
-    for object in task.options.controller().lines(&endpoints::BACKUP_OBJECTS, &[], &[("format", &format)], &())? {
-        let object = object?;
-        seen.blobs.extend(selection::blobs(&object).into_iter().cloned());
-        match &object {
+impl Seen {
+    fn note(&mut self, object: &BackupObject) {
+        self.blobs.extend(selection::blobs(object).into_iter().cloned());
+        match object {
             BackupObject::App(app) if app.datastore().is_none() => {
-                seen.apps.push(app.name.to_string());
-                seen.unreleased.extend(app.release.is_none().then(|| app.name.to_string()));
+                self.apps.push(app.name.to_string());
+                if app.release.is_none() {
+                    self.unreleased.push(app.name.to_string());
+                }
             }
-            BackupObject::Artifact(artifact) => seen.stack_layers.extend(artifact.stack_layers().iter().cloned()),
-            BackupObject::Release(release) if release.env.contains_key("BACKUP_URL") => {
-                seen.with_bucket.insert(release.id.clone());
+            BackupObject::Artifact(artifact) => self.stack_layers.extend(artifact.stack_layers().iter().cloned()),
+            BackupObject::Datastore(wanted, release) if self.with_bucket.contains(release) => {
+                self.buckets.insert(wanted.app.clone());
             }
-            BackupObject::Datastore(wanted, release) if seen.with_bucket.contains(release) => {
-                seen.buckets.insert(wanted.app.clone());
-            }
-            _ => {}
+            _ => self.with_bucket.extend(release_with_bucket(object)),
         }
-        writeln!(out, "{}", serde_json::json!(object)).map_err(failed("write the objects"))?;
     }
-    out.flush().map_err(failed("write the objects")).map(|()| seen)
+}
+
+fn release_with_bucket(object: &BackupObject) -> Option<types::ReleaseId> {
+    match object {
+        BackupObject::Release(release) if release.env.contains_key("BACKUP_URL") => Some(release.id.clone()),
+        _ => None,
+    }
+}
+
+/// The lines of a backup, without the histories that are `known`.
+fn request_lines(task: &Task<'_>, known: &Histories) -> Result<Box<dyn Iterator<Item = Result<BackupLine>>>> {
+    let controller = task.options.controller();
+    let format = types::host::STORE_FORMAT.to_string();
+    let query = [("format", format.as_str())];
+    match controller.lines(&endpoints::BACKUP_LINES, &[], &query, &known.digests()) {
+        Ok(lines) => Ok(Box::new(lines.map(|line| Ok(line?)))),
+        // A controller of an earlier version sends only whole backups.
+        Err(rpc::CallError::Refused(_)) => {
+            let objects = controller.lines(&endpoints::BACKUP_OBJECTS, &[], &query, &())?;
+            Ok(Box::new(objects.map(|object| Ok(BackupLine::Object(Box::new(object?))))))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Write all objects of `lines`, with the histories that they leave to `known`. Returns the histories for the next backup.
+fn write_objects(
+    lines: impl Iterator<Item = Result<BackupLine>>,
+    mut known: Histories,
+    out: &mut dyn Write,
+) -> Result<(Seen, Histories)> {
+    let mut seen = Seen::default();
+    let mut next = Histories::default();
+    let mut recording: Option<Recording> = None;
+    for line in lines {
+        let line = line?;
+        let is_history = matches!(&line, BackupLine::Object(object) if matches!(**object, BackupObject::Release(_) | BackupObject::Deployment(_)));
+        if !is_history && let Some(ended) = recording.take() {
+            next.finish(ended);
+        }
+        match line {
+            BackupLine::History(digest) => match known.take(&digest) {
+                Some(history) => {
+                    history.write(out).map_err(failed("write the objects"))?;
+                    seen.with_bucket.extend(history.with_bucket.iter().cloned());
+                    next.keep(digest, history);
+                }
+                None => recording = Some(Recording::new(digest)),
+            },
+            BackupLine::Object(object) => {
+                seen.note(&object);
+                let mut text = serde_json::to_vec(&object).map_err(failed("encode an object"))?;
+                text.push(b'\n');
+                out.write_all(&text).map_err(failed("write the objects"))?;
+                if let Some(recording) = &mut recording {
+                    recording.add(&text);
+                    recording.with_bucket.extend(release_with_bucket(&object));
+                }
+            }
+        }
+    }
+    if let Some(ended) = recording {
+        next.finish(ended);
+    }
+    out.flush().map_err(failed("write the objects"))?;
+    Ok((seen, next))
 }
 
 /// Copy a blob to a file, and verify it. Returns its size, or `None` if it is lost or damaged.
@@ -211,7 +272,14 @@ pub(super) fn save(task: &Task<'_>, repository: &Repository, settings: &Settings
     }
     let at_ms = now_ms();
     let scratch = repository.scratch()?;
-    let seen = write_objects(task, &scratch.path().join(OBJECTS))?;
+    let mut known = std::mem::take(&mut *task.histories.lock().unwrap_or_else(PoisonError::into_inner));
+    if required {
+        // Each scheduled backup is read afresh, as with a key that was missing last time.
+        known = Histories::default();
+    }
+    let file = File::create(scratch.path().join(OBJECTS)).map_err(failed("write the objects"))?;
+    let (seen, histories) = write_objects(request_lines(task, &known)?, known, &mut BufWriter::new(file))?;
+    *task.histories.lock().unwrap_or_else(PoisonError::into_inner) = histories;
     let identity = options.host.identity()?;
     let head = BackupHead {
         version: api::backup::VERSION,
@@ -263,4 +331,46 @@ fn lost_blob(digest: &Digest) -> ApiError {
     let error =
         Fault::BackupFailed.error(format!("blob {} is missing from the blob store, or damaged", digest.short()));
     error.hint("everything else was saved; `slipway backup > /dev/null` names the release or image to delete")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn release(id: &str, variable: &str) -> BackupObject {
+        let release = serde_json::json!({ "id": id, "app_id": "shop", "env": { variable: "value" } });
+        BackupObject::Release(serde_json::from_value(release).unwrap())
+    }
+
+    /// A backup of these histories and of one more object, from a controller that leaves the known ones out.
+    fn back_up(histories: &[(&str, Vec<BackupObject>)], known: Histories) -> (String, Seen, Histories) {
+        let mut lines = Vec::new();
+        for (digest, objects) in histories {
+            lines.push(BackupLine::History((*digest).to_owned()));
+            if !known.digests().iter().any(|known| known == digest) {
+                lines.extend(objects.iter().cloned().map(Box::new).map(BackupLine::Object));
+            }
+        }
+        lines.push(BackupLine::Object(Box::new(BackupObject::NameServers { domains: Default::default() })));
+        let mut out = Vec::new();
+        let (seen, next) = write_objects(lines.into_iter().map(Ok), known, &mut out).unwrap();
+        (String::from_utf8(out).unwrap(), seen, next)
+    }
+
+    #[test]
+    fn backup_from_known_histories_equals_one_that_is_read_afresh() {
+        let unchanged = ("a1", vec![release("r1", "BACKUP_URL"), release("r2", "NAME")]);
+        let first = [("b1", vec![release("r3", "LEAKED")]), ("empty", Vec::new()), unchanged.clone()];
+        let second = [("b2", vec![release("r4", "NAME")]), ("empty", Vec::new()), unchanged];
+        let (_, _, mut known) = back_up(&first, Histories::default());
+        let (whole, ..) = back_up(&second, Histories::default());
+        assert_eq!(whole.lines().count(), 4);
+        for _ in 0..2 {
+            let (text, seen, next) = back_up(&second, known);
+            assert_eq!(text, whole);
+            assert_eq!(Vec::from_iter(seen.with_bucket.iter().map(types::ReleaseId::as_str)), ["r1"]);
+            assert_eq!(next.digests(), ["a1", "b2", "empty"]);
+            known = next;
+        }
+    }
 }

@@ -68,6 +68,16 @@ pub struct BackupHead {
     pub domain: String,
 }
 
+/// A line of a backup for a client that has parts of an earlier one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupLine {
+    /// The digest of the next app's releases and deployments. They follow, unless the request had the digest.
+    History(String),
+    /// An object.
+    Object(Box<BackupObject>),
+}
+
 /// One object of a backup, with its secrets in plaintext. Objects are stored in restore order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
