@@ -12,7 +12,7 @@ use testbed::scenario::dockerfiles::{self, Selection};
 use testbed::scenario::{
     crowd, density, deploys, errors, examples, growth, hostile, idle, kills, large, losses, machine, matrix,
     move_faults, overlay, power, previews, projects, propagation, rollbacks, rollouts, rollovers, samples, scan, soak,
-    starts, store,
+    starts, store, wakes,
 };
 use testbed::store::members::Maker;
 use testbed::{Cluster, Hosts, persistent, say};
@@ -38,7 +38,10 @@ cargo xtask testbed VERB
            [--requests N] [--seed S]
                               all of that (100, 50, 100, 20, 0, 0) on 3 hosts under RATE requests a second (500), web sockets (100)
                               and slow uploads: none may fail or be cut
-  wakes [N] [HOSTS]           the time to the response of a sleeping static site, N times (100) on HOSTS hosts (1), by step
+  wakes [N] [HOSTS] [--only django,next,php]
+                              the time to the response of a sleeping app (a static site), N times (100) on HOSTS hosts (1), by
+                              step and against the app's own start
+  wakes [N] --among APPS      the same among APPS sleeping apps and among ten, with the memory and CPU of a host of 2 GB
   preview-forks [MB] [N] [--ext4]
                               N times (5), the time from a push to a preview that answers from a forked database of MB megabytes
                               (1024) on XFS (needs xfsprogs), and the parent's latency meanwhile
@@ -222,7 +225,13 @@ fn run() -> Result<()> {
         Some("upgrade") => testbed::scenario::upgrade::run(args.get(1).context("name the earlier binary")?.as_ref()),
         Some("released") if args.len() == 3 => testbed::scenario::released::write(args[1].as_ref(), args[2].as_ref()),
         Some("upgrades") => return upgrades(&args),
-        Some("wakes") => testbed::scenario::wakes::run(number(1, 100), number(2, 1).try_into()?),
+        Some("wakes") if let Some(sleepers) = number_flag(&args, "--among")? => {
+            wakes::among_sleepers(number(1, 100), sleepers.try_into()?);
+        }
+        Some("wakes") => {
+            let examples = Vec::from_iter(flag(&args, "--only")?.unwrap_or("static").split(','));
+            wakes::run(number(1, 100), number(2, 1).try_into()?, &examples);
+        }
         Some("preview-forks") => {
             previews::forks(number(1, 1_024), number(2, 5), args.iter().all(|arg| arg != "--ext4"))
         }

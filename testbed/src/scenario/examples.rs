@@ -70,11 +70,16 @@ pub fn run(cluster: &Cluster, peer: Option<&str>, only: Option<&str>) -> String 
         + "told: what the steps of the push with one line add up to; 0.00: there is no such step, or the peer cannot\n"
 }
 
-fn one(cluster: &Cluster, example: &str, name: &str, peer: Option<&str>) -> [Duration; 8] {
-    let app = match FRAMEWORKS.iter().find(|(framework, _)| *framework == example) {
+/// A new app with the files of an example or a framework.
+pub(super) fn app_of<'a>(cluster: &'a Cluster, name: &str, example: &str) -> App<'a> {
+    match FRAMEWORKS.iter().find(|(framework, _)| *framework == example) {
         Some((_, files)) => App::from_files(cluster, name, files),
         None => App::from_example(cluster, name, example),
-    };
+    }
+}
+
+fn one(cluster: &Cluster, example: &str, name: &str, peer: Option<&str>) -> [Duration; 8] {
+    let app = app_of(cluster, name, example);
     let ours = || {
         let _ = app.inside("sync", &[]).ok();
         let pushed = app.push();

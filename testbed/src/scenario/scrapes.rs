@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use api::controller::{self as endpoints, NewApp, NewFormation, NewRelease, NewRoute, ReleaseChoice};
+use rpc::Client;
 use testkit::wait_until;
+use types::app::Release;
 
 use super::percentile;
 use crate::{App, Cluster, Hosts, say};
@@ -64,30 +66,11 @@ pub fn run(apps: u32) -> anyhow::Result<()> {
 
 /// Create apps from the release of one push, each with one job of the type `web` or `idle`. Returns the domains of their routes.
 pub(super) fn fill(cluster: &Cluster, apps: u32, process_type: &str, routes_per_app: u32) -> Vec<String> {
-    App::from_files(cluster, "model", &[("index.html", "x\n"), ("Procfile", "idle: sleep 1000000\n")]).deploy(&[]);
     let controller = cluster.controller();
-    let mut model = controller.call(&endpoints::APP_RELEASE, &["model"], &()).unwrap();
-    model.processes.retain(|name, _| name.as_str() == process_type);
+    let model = model(cluster, process_type);
     let mut domains = Vec::new();
     for name in (0..apps).map(|number| format!("app-{number}")) {
-        controller
-            .call(&endpoints::APP_CREATE, &[], &NewApp { name: Some(name.clone()), ..NewApp::default() })
-            .unwrap();
-        let mut processes = model.processes.clone();
-        for process in processes.values_mut() {
-            *process = serde_json::from_str(
-                &serde_json::to_string(process).unwrap().replace("model-web", &format!("{name}-web")),
-            )
-            .unwrap();
-        }
-        let new = NewRelease {
-            app_id: name.clone(),
-            artifacts: model.artifacts.iter().map(ToString::to_string).collect(),
-            processes,
-            ..NewRelease::default()
-        };
-        let release = controller.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap().id.to_string();
-        controller.call(&endpoints::APP_RELEASE_SET, &[&name], &ReleaseChoice { id: release.clone() }).unwrap();
+        let release = copy(&controller, &model, &name);
         let new = NewFormation { processes: [(process_type.parse().unwrap(), 1)].into(), ..NewFormation::default() };
         controller.call(&endpoints::FORMATION_SET, &[&name, &release], &new).unwrap();
         domains.push(format!("{name}.slipway.localhost"));
@@ -103,6 +86,29 @@ pub(super) fn fill(cluster: &Cluster, apps: u32, process_type: &str, routes_per_
         (up >= apps as usize).then_some(())
     });
     domains
+}
+
+/// The release of a pushed static site, with only this process type.
+pub(super) fn model(cluster: &Cluster, process_type: &str) -> Release {
+    App::from_files(cluster, "model", &[("index.html", "x\n"), ("Procfile", "idle: sleep 1000000\n")]).deploy(&[]);
+    let mut model = cluster.controller().call(&endpoints::APP_RELEASE, &["model"], &()).unwrap();
+    model.processes.retain(|name, _| name.as_str() == process_type);
+    model
+}
+
+/// Create an app without jobs, with a copy of the release of `model`. Returns the copy's id.
+pub(super) fn copy(controller: &Client, model: &Release, name: &str) -> String {
+    controller.call(&endpoints::APP_CREATE, &[], &NewApp { name: Some(name.into()), ..NewApp::default() }).unwrap();
+    let processes = serde_json::to_string(&model.processes).unwrap().replace("model-web", &format!("{name}-web"));
+    let new = NewRelease {
+        app_id: name.into(),
+        artifacts: model.artifacts.iter().map(ToString::to_string).collect(),
+        processes: serde_json::from_str(&processes).unwrap(),
+        ..NewRelease::default()
+    };
+    let release = controller.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap().id.to_string();
+    controller.call(&endpoints::APP_RELEASE_SET, &[name], &ReleaseChoice { id: release.clone() }).unwrap();
+    release
 }
 
 /// The duration of a scrape as curl measures it, and its text. The pause keeps hosts from reusing their previous sample.
