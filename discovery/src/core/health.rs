@@ -11,7 +11,7 @@ use core::time::Duration;
 use host_types::job::{CheckKind, HealthCheck};
 use stdx::{Instant, Machine};
 
-/// The first probe comes at once. The pauses then grow by an eighth, so a start is seen at most about that much late.
+/// The first probe comes at once. The pauses then grow by a 32nd, so a start is seen at most about that much late.
 const START_PAUSE_FIRST: Duration = Duration::from_millis(2);
 
 /// The first pause of a check that starts a program. Its pauses double.
@@ -152,7 +152,7 @@ impl HealthMachine {
                 let next = if self.is_exec {
                     (*pause * 2).min(START_PAUSE_MAX_EXEC)
                 } else {
-                    (*pause * 9 / 8).min(START_PAUSE_MAX)
+                    (*pause * 33 / 32).min(START_PAUSE_MAX)
                 };
                 *pause = next.min(self.interval);
             }
@@ -239,12 +239,12 @@ mod tests {
     }
 
     #[test]
-    fn start_is_seen_at_most_an_eighth_late() {
+    fn start_is_seen_at_most_a_32nd_late() {
         let mut machine = HealthMachine::new(Instant::START, &HealthCheck::new(CheckKind::Tcp));
         let mut elapsed = Duration::ZERO;
-        for _ in 0..60 {
+        for _ in 0..150 {
             let pause = probe(&mut machine, false);
-            assert!(pause <= (START_PAUSE_FIRST + elapsed / 8).min(START_PAUSE_MAX), "{pause:?} after {elapsed:?}");
+            assert!(pause <= (START_PAUSE_FIRST + elapsed / 32).min(START_PAUSE_MAX), "{pause:?} after {elapsed:?}");
             elapsed += pause;
         }
         assert_eq!(probe(&mut machine, false), START_PAUSE_MAX);
