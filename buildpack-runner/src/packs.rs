@@ -28,13 +28,13 @@ pub(crate) const LACKS_VERSION: i32 = 81;
 /// Write a buildpack's files to a directory.
 pub(crate) fn unpack(pack: Pack, into: &Path) -> io::Result<()> {
     let files: &[(&str, &str)] = match pack {
-        Pack::Python => pack!("python", "install.sh", "manifests.py"),
+        Pack::Python => pack!("python", "install.sh", "manifests.py", "bytecode.py"),
         Pack::Go => pack!("go"),
         Pack::Rust => pack!("rust"),
         Pack::Ruby => pack!("ruby", "databases.sh"),
         Pack::Java => pack!("java", "Trust.java"),
         Pack::Php => pack!("php", "serve", "laravel.sh", "databases.php"),
-        Pack::Nodejs => pack!("nodejs", "version.js", "prune.js"),
+        Pack::Nodejs => pack!("nodejs", "version.js", "prune.js", "preload.js"),
         Pack::Deno => pack!("deno"),
         Pack::Static => pack!("static"),
     };

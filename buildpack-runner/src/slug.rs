@@ -19,7 +19,7 @@ use image::gzip::Gzip;
 use types::units::format_size;
 
 /// Directories in which buildpacks install dependencies.
-const DEPENDENCIES: [&str; 11] = [
+const DEPENDENCIES: [&str; 12] = [
     "node_modules",
     "vendor",
     ".slipway/python",
@@ -27,6 +27,7 @@ const DEPENDENCIES: [&str; 11] = [
     ".slipway/node",
     ".slipway/deno",
     ".slipway/tool",
+    ".slipway/cache",
     "target/dependency",
     ".heroku",
     ".apt",

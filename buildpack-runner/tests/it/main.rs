@@ -2,6 +2,7 @@
 #![expect(clippy::print_stdout, reason = "what a build tells is what a failed test is about")]
 
 mod app_files;
+mod compiled;
 mod fetched;
 mod frameworks;
 mod fuzz;
