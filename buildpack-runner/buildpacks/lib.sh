@@ -69,6 +69,30 @@ keep_tree() {
 # Each entry of a tree, after the facts by which a change shows.
 listing() { find "$1" -mindepth 1 -type d -printf 'd\t%P\0' -o -type l -printf 'l %s %l\t%P\0' -o -printf '%m %s %Ts\t%P\0' | LC_ALL=C sort -z; }
 
+# Print a folder that lists the entries to remove from TREE (`extra`) and to copy into it (`missing`). TREE is as the running slug
+# has it, so the lists hold for as long as that slug's dependencies have the same digest.
+# differences KEPT TREE
+differences() {
+    local all=${1%/*}/.differences lists new
+    lists=$all/$( (echo "$1 $2"; cat /build/previous/.slipway/dependencies 2>/dev/null || echo "$EPOCHREALTIME") | digest)
+    if [ -d "$lists" ]; then
+        # The slug needs each file's size and time, and the first look at a layer's files is slow.
+        find "$2" -size 0 </dev/null >/dev/null 2>&1 &
+    else
+        rm -rf "$all"
+        new=$all/new
+        mkdir -p "$new"
+        listing "$1" >"$new/kept" &
+        listing "$2" >"$new/found"
+        wait $!
+        LC_ALL=C comm -z -13 "$new/kept" "$new/found" | cut -z -f 2- >"$new/extra"
+        LC_ALL=C comm -z -23 "$new/kept" "$new/found" | cut -z -f 2- | LC_ALL=C sort -z >"$new/missing"
+        rm "$new/kept" "$new/found"
+        mv "$new" "$lists"
+    fi
+    echo "$lists"
+}
+
 # Make TREE, which is below /app, equal to one that keep_tree has kept. If the running slug has a tree from the same one, that
 # is moved into place, and only the entries that its build changed or removed are copied.
 # restore_tree KEPT TREE
@@ -80,14 +104,9 @@ restore_tree() {
     mkdir -p "$tree"
     if cmp -s "$1/.slipway-tree" "$previous/.slipway-tree" && [ ! -L "$previous" ] && rmdir "$tree" 2>/dev/null; then
         mv -T "$previous" "$tree"
-        lists=$(mktemp -d)
-        listing "$1" >"$lists/kept" &
-        listing "$tree" >"$lists/found"
-        wait $!
-        LC_ALL=C comm -z -13 "$lists/kept" "$lists/found" | cut -z -f 2- | (cd "$tree" && xargs -0r rm -rf --)
-        LC_ALL=C comm -z -23 "$lists/kept" "$lists/found" | cut -z -f 2- | LC_ALL=C sort -z |
-            tar -C "$1" --null --no-recursion -T - -cf - | tar -C "$tree" -xpf -
-        rm -r "$lists"
+        lists=$(set -e && differences "$1" "$tree")
+        (cd "$tree" && xargs -0r rm -rf -- <"$lists/extra")
+        [ ! -s "$lists/missing" ] || tar -C "$1" --null --no-recursion -T "$lists/missing" -cf - | tar -C "$tree" -xpf -
     else
         # The copy is most of the time that a small change takes, so it uses all cores.
         find "$1" -mindepth 1 -maxdepth 1 -print0 | sort -z | xargs -0r -n 12 -P "$(nproc)" cp -a -t "$tree"

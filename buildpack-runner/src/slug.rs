@@ -100,11 +100,23 @@ impl Slug {
         let layers =
             [("dependencies", dependencies), ("app", app)].into_iter().filter(|(_, entries)| !entries.is_empty());
         layers
-            .map(|(name, entries)| {
-                Ok((SlugLayer { name: name.to_owned(), content: content(build, &entries)? }, entries))
+            .map(|(name, mut entries)| {
+                let content = content(build, &entries)?;
+                if name == "dependencies" {
+                    entries.push(write_digest(build, &content)?);
+                }
+                Ok((SlugLayer { name: name.to_owned(), content }, entries))
             })
             .collect()
     }
+}
+
+/// Write the digest of the dependencies to a file of their layer, where `differences` in `lib.sh` finds it in the next build.
+fn write_digest(top: &Path, content: &str) -> io::Result<Entry> {
+    let path = PathBuf::from(".slipway/dependencies");
+    fs::create_dir_all(top.join(".slipway"))?;
+    fs::write(top.join(&path), content)?;
+    Ok(Entry { meta: fs::metadata(top.join(&path))?, path })
 }
 
 /// The file that `keep_tree` in `lib.sh` adds to installed dependencies. It names them, and is newer than all their files.

@@ -144,9 +144,12 @@ fn shared_build_takes_its_packages_from_the_running_slug() {
     let app = App::from_files(&cluster, "monorepo", &files);
     let _ = app.slipway_here(&["env", "set", "SLIPWAY_APP_DIR=apps/api"]).ok();
     says(&app.deploy(&[]), &["removed 1 packages"]);
-    app.change(&[("apps/api/one.js", "")]);
-    let output = app.deploy(&[]);
-    assert!(!output.contains("left:node_modules"), "{output}");
+    // The second of these has the same dependencies in the running slug, and so reuses the comparison.
+    for file in ["apps/api/one.js", "apps/api/two.js"] {
+        app.change(&[(file, "")]);
+        let output = app.deploy(&[]);
+        assert!(!output.contains("left:node_modules"), "{output}");
+    }
     let listed =
         app.slipway_here(&["run", "cd /app; ls -d node_modules/{ms/added,left-pad} tool/node_modules/own; true"]).ok();
     assert_eq!(listed, "node_modules/ms/added\ntool/node_modules/own\n");
