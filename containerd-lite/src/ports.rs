@@ -5,6 +5,7 @@ use std::fmt;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::path::PathBuf;
 
 use stdx::IntoTree as _;
 
@@ -31,23 +32,40 @@ fn inodes(port: u16) -> impl Iterator<Item = u64> {
     listeners("self".to_owned()).filter(move |(address, _)| address.port() == port).map(|(_, inode)| inode)
 }
 
-/// Whether a process has one of these sockets open.
-fn has_open(pid: i32, inodes: &BTreeSet<u64>) -> bool {
-    let Ok(entries) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
-    entries.flatten().any(|entry| {
-        let target = fs::read_link(entry.path()).ok();
-        let inode = target.as_ref().and_then(|target| target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']'));
-        inode.and_then(|inode| inode.parse().ok()).is_some_and(|inode: u64| inodes.contains(&inode))
-    })
+/// A socket that a process has open.
+#[derive(Debug, PartialEq, Eq)]
+pub struct OpenSocket {
+    /// Its entry in the process's `fd` directory.
+    link: PathBuf,
+    inode: u64,
 }
 
-/// Check that one of `pids` listens on `port` of this host.
+impl OpenSocket {
+    fn at(link: PathBuf) -> Option<OpenSocket> {
+        let inode = fs::read_link(&link).ok()?.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()?;
+        Some(OpenSocket { link, inode })
+    }
+
+    /// Whether the process still has it. This costs one system call, and [`must_hold`] costs hundreds.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        OpenSocket::at(self.link.clone()).is_some_and(|now| now.inode == self.inode)
+    }
+}
+
+/// One of these sockets, if a process has it open.
+fn find_open(pid: i32, inodes: &BTreeSet<u64>) -> Option<OpenSocket> {
+    let entries = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+    entries.filter_map(|entry| OpenSocket::at(entry.path())).find(|socket| inodes.contains(&socket.inode))
+}
+
+/// The socket with which one of `pids` listens on `port` of this host.
 ///
 /// # Errors
 /// A message that names the process holding the port.
-pub fn must_hold(port: u16, pids: &[i32]) -> Result<(), String> {
-    if inodes(port).any(|inode| pids.iter().any(|pid| has_open(*pid, &[inode].into()))) {
-        return Ok(());
+pub fn must_hold(port: u16, pids: &[i32]) -> Result<OpenSocket, String> {
+    if let Some(socket) = inodes(port).find_map(|inode| pids.iter().find_map(|pid| find_open(*pid, &[inode].into()))) {
+        return Ok(socket);
     }
     match holder(port) {
         Some(holder) => Err(format!("port {port} is taken by {holder}")),
@@ -81,7 +99,7 @@ pub fn holder(port: u16) -> Option<Holder> {
         return None;
     }
     let pids = fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let found = pids.into_iter().find(|pid: &i32| has_open(*pid, &inodes));
+    let found = pids.into_iter().find(|pid: &i32| find_open(*pid, &inodes).is_some());
     let name = |pid| fs::read_to_string(format!("/proc/{pid}/comm")).ok().map(|name| name.trim().to_owned());
     Some(Holder { pid: found, name: found.and_then(name).unwrap_or_else(|| "another program".to_owned()) })
 }

@@ -685,9 +685,14 @@ impl Supervisor {
         } else if entry.claim.spec.network == NetworkMode::Host {
             // This is the host's address, so another process may be listening on it.
             let group = container_spec::cgroup(&self.tools.cgroup_root, job, &entry.claim.spec);
+            let held = std::sync::Mutex::new(None);
             probe_target.vet = Some(Arc::new(move || {
-                let pids = Cgroup::open(&group).map(|group| group.pids()).unwrap_or_default();
-                ports::must_hold(socket.port(), &pids)
+                let mut held = held.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+                if !held.as_ref().is_some_and(ports::OpenSocket::is_open) {
+                    let pids = Cgroup::open(&group).map(|group| group.pids()).unwrap_or_default();
+                    *held = Some(ports::must_hold(socket.port(), &pids)?);
+                }
+                Ok(())
             }));
         }
         if let Err(error) = self.parts.checks.check(job, probe_target, check, begin) {

@@ -15,7 +15,8 @@ fn a_port_is_held_by_who_listens_and_nobody_else() {
     let listener = TcpListener::bind(testkit::unused_address()).unwrap();
     let port = listener.local_addr().unwrap().port();
     let own = i32::try_from(std::process::id()).unwrap();
-    assert_eq!(must_hold(port, &[1, own]), Ok(()));
+    let socket = must_hold(port, &[1, own]).unwrap();
+    assert!(socket.is_open());
     let refused = must_hold(port, &[]).unwrap_err();
     assert!(
         refused.contains(&format!("port {port} is taken by ")) && refused.contains(&format!("(pid {own})")),
@@ -23,6 +24,7 @@ fn a_port_is_held_by_who_listens_and_nobody_else() {
     );
     assert_eq!(holder(port).unwrap().pid, Some(own));
     drop(listener);
+    assert!(!socket.is_open());
     // A child that another test has just forked holds the socket until it starts its program.
     testkit::wait_until("the port is free", Duration::from_secs(30), || holder(port).is_none().then_some(()));
 }
