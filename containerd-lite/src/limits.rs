@@ -60,6 +60,9 @@ pub const MONITOR_PERIOD: Duration = Duration::from_millis(800);
 /// a gigabyte of zeros) takes more. CPU time accumulates across polls, so nothing is missed for long.
 pub const ASLEEP_CPU: Duration = Duration::from_micros(200);
 
+/// The same for a system job. At rest it renews a lease in nearly every period, which takes more than [`ASLEEP_CPU`].
+pub const ASLEEP_CPU_OF_SYSTEM: Duration = Duration::from_millis(10);
+
 /// Minimum percentage of time spent throttled for a report; [`THROTTLED_MIN`] must be reached too. Throttling of short
 /// bursts is the limit working as intended.
 pub const THROTTLED_PERCENT: u64 = 20;

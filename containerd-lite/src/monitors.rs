@@ -25,7 +25,7 @@ use volumes::Volumes;
 use crate::core::limit_monitor::{Allowance, Effect, Event, LimitMonitor, Reading};
 use crate::core::scratch::{Count, Fill};
 use crate::effects::Tools;
-use crate::limits::{ASLEEP_CPU, INBOX, INODE_MONITOR_PERIOD, MONITOR_PERIOD};
+use crate::limits::{ASLEEP_CPU, ASLEEP_CPU_OF_SYSTEM, INBOX, INODE_MONITOR_PERIOD, MONITOR_PERIOD};
 use crate::shim::names;
 use crate::trash::Reclaimer;
 use crate::workers::Workers;
@@ -268,7 +268,8 @@ impl MonitoredRun {
     /// Poll the job, and sample its usage if it was active.
     fn event(&mut self) -> Event {
         let cpu = self.clock.as_ref().and_then(CpuClock::micros).map(Duration::from_micros);
-        if cpu.is_some_and(|cpu| cpu.saturating_sub(self.cpu) < ASLEEP_CPU) {
+        let asleep = if self.watched.app_volumes.is_some() { ASLEEP_CPU } else { ASLEEP_CPU_OF_SYSTEM };
+        if cpu.is_some_and(|cpu| cpu.saturating_sub(self.cpu) < asleep) {
             return Event::Slept;
         }
         self.cpu = cpu.unwrap_or_default();

@@ -19,10 +19,21 @@ pub fn now() -> Instant {
 #[cfg(target_os = "linux")]
 #[must_use]
 pub fn thread_cpu() -> Duration {
-    use nix::sys::resource::{UsageWho, getrusage};
+    cpu(nix::sys::resource::UsageWho::RUSAGE_THREAD)
+}
+
+/// The CPU time that this process has used.
+#[cfg(target_os = "linux")]
+#[must_use]
+pub fn process_cpu() -> Duration {
+    cpu(nix::sys::resource::UsageWho::RUSAGE_SELF)
+}
+
+#[cfg(target_os = "linux")]
+fn cpu(of: nix::sys::resource::UsageWho) -> Duration {
     use nix::sys::time::TimeValLike as _;
     let micros =
-        getrusage(UsageWho::RUSAGE_THREAD).map(|used| (used.user_time() + used.system_time()).num_microseconds());
+        nix::sys::resource::getrusage(of).map(|used| (used.user_time() + used.system_time()).num_microseconds());
     Duration::from_micros(micros.unwrap_or(0).unsigned_abs())
 }
 
