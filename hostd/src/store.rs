@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use consensus::external::Etcd;
@@ -16,6 +17,10 @@ use crate::membership::recovery::files;
 use crate::membership::removal;
 use crate::permissions;
 use crate::tls::ca;
+
+/// A fifth of the election timeout. Heartbeats are the largest part of an idle cluster's CPU time. No write waits for one, and a
+/// read only after a member has failed.
+const HEARTBEAT: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 enum Kind {
@@ -47,6 +52,7 @@ impl Store {
             consensus::invite(&dir, &others)?;
         }
         let mut options = consensus::Options::new(&dir, config.host.as_str());
+        options.settings.heartbeat = HEARTBEAT;
         options.client_urls = vec![format!("unix:{}", socket.display())];
         if let Some(port) = config.port {
             options.peer_listen = Some((Ipv4Addr::UNSPECIFIED, port + 1).into());
