@@ -10,6 +10,7 @@ use std::fs;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use api::host::PREPARED_FORKS;
@@ -18,6 +19,7 @@ use types::VolumeName;
 
 use crate::appliance::Appliance;
 use crate::error::{Error, Result, Tried as _};
+use crate::program::Program;
 use crate::site::Site;
 use crate::volume::{self, Volume, clear};
 
@@ -45,6 +47,12 @@ pub(crate) fn check(site: &Site) -> Result<()> {
 pub(crate) fn tend(site: &Site, dir: &Path) -> Result<()> {
     volume::write_back_large(dir);
     check_space(site, 0)
+}
+
+/// Run a program that writes a copy into `dir`.
+pub(crate) fn run(site: &Site, command: &mut Command, dir: &Path) -> Result<()> {
+    let mut program = Program::start(command)?;
+    site.wait(|| tend(site, dir).and_then(|()| program.has_ended()))
 }
 
 /// Make the copy that becomes the volume `name`, unless it is there.

@@ -100,18 +100,19 @@ fn source(upstream: Option<&str>) -> [String; 2] {
 /// mark that ends the transfer.
 fn snapshot(site: &Site, name: &str, out: &mut dyn Write) -> Result<()> {
     let file = site.options.volume.join(name);
-    save(site, &file)?;
+    Program::run(site, &mut save_command(site, &file))?;
     let copied = std::fs::File::open(&file).and_then(|mut file| std::io::copy(&mut file, out));
     os::file::remove_if_exists(&file)?;
     copied.map(drop).tried("write the backup")
 }
 
-/// Write a snapshot of the running server into `file`.
-fn save(site: &Site, file: &Path) -> Result<()> {
+/// The command that writes a snapshot of the running server into `file`.
+fn save_command(site: &Site, file: &Path) -> Command {
     let client = Client::new(site, SOCKET);
     let mut command = Command::new("redis-cli");
     command.env("REDISCLI_AUTH", &client.password).args(["--user", ADMIN]).arg("-s").arg(&client.socket);
-    Program::run(site, command.arg("--rdb").arg(file))
+    command.arg("--rdb").arg(file);
+    command
 }
 
 fn unpack(content: &mut dyn Read, dir: &Path) -> Result<()> {
@@ -413,7 +414,7 @@ impl Appliance for Redis {
     }
 
     fn copy_running(&mut self, dir: &Path) -> Result<()> {
-        save(&self.site, &dir.join(FIRST_LOG))
+        crate::forks::run(&self.site, &mut save_command(&self.site, &dir.join(FIRST_LOG)), dir)
     }
 
     fn close(&mut self) -> Result<()> {

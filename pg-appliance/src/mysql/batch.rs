@@ -35,6 +35,16 @@ impl Drop for Running {
 
 /// Run a program to its end.
 pub(super) fn run(site: &Site, command: &mut Command, pipe: Pipe<'_>) -> Result<()> {
+    run_checked(site, command, pipe, &|| Ok(()))
+}
+
+/// The same, unless `check` fails while the program runs without a pipe.
+pub(super) fn run_checked(
+    site: &Site,
+    command: &mut Command,
+    pipe: Pipe<'_>,
+    check: &dyn Fn() -> Result<()>,
+) -> Result<()> {
     let name = command.get_program().to_string_lossy().into_owned();
     let mut log = scratch_file(site)?;
     let to_log = || log.try_clone().map(Stdio::from).tried("create a temporary file");
@@ -51,7 +61,7 @@ pub(super) fn run(site: &Site, command: &mut Command, pipe: Pipe<'_>) -> Result<
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return Err(error).tried("copy the backup"),
         copied => copied,
     };
-    site.wait(|| Ok(child.0.try_wait().tried("wait for a child")?.is_some()))?;
+    site.wait(|| check().and(child.0.try_wait().tried("wait for a child").map(|status| status.is_some())))?;
     let status = child.0.wait().tried("wait for a child")?;
     if status.success() {
         return copied.map(drop).tried("copy the backup");

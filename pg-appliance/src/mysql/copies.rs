@@ -90,7 +90,7 @@ fn backup_command(site: &Site, target: &Path) -> Result<Command> {
 
 /// Copy the running server's files, and apply the redo log that is written meanwhile.
 pub(super) fn copy_running(site: &Site, dir: &Path) -> Result<()> {
-    batch::run(site, &mut backup_command(site, dir)?, Pipe::None)?;
+    batch::run_checked(site, &mut backup_command(site, dir)?, Pipe::None, &|| crate::forks::tend(site, dir))?;
     prepare(site, dir)
 }
 

@@ -57,8 +57,7 @@ pub(super) fn copy(site: &Site, from: &str, dir: &Path) -> Result<()> {
 /// Copy the running server's files, with the log that is written meanwhile.
 pub(super) fn copy_running(site: &Site, server: &Server, dir: &Path) -> Result<()> {
     let flags = "--pgdata=. --checkpoint=fast --no-sync --no-manifest --host";
-    let mut program = Program::start(command(site, dir, "pg_basebackup").args(flags.split(' ')).arg(&server.run_dir))?;
-    site.wait(|| forks::tend(site, dir).and_then(|()| program.has_ended()))
+    forks::run(site, command(site, dir, "pg_basebackup").args(flags.split(' ')).arg(&server.run_dir), dir)
 }
 
 /// Write the files of the running server as a tar. The server verifies the checksum of each page.

@@ -151,10 +151,10 @@ fn can_copy_itself(controller: &Controller, source: &View) -> Result<bool, ApiEr
 fn prepare_copy(controller: &Controller, source: &View, to: &VolumeName) -> Result<(), ApiError> {
     let env = [(Tool::VOLUME_VARIABLE.to_owned(), to.to_string())].into();
     let member = datastores::serving(source).map_err(|error| ApiError { retryable: true, ..error })?;
-    match tool::run(controller, source, member, Tool::Copy, env)? {
-        Ok(_) => Ok(()),
-        Err(why) => Err(Fault::DatastoreFailed.error(format!("{} could not be copied: {why}", source.wanted.name))),
-    }
+    let Err(why) = tool::run(controller, source, member, Tool::Copy, env)? else { return Ok(()) };
+    // Each try loads the primary, so only a member that has restarted gets another. A full disk or a damaged page fails the preview.
+    let error = Fault::DatastoreNotReady.error(format!("{} could not be copied: {why}", source.wanted.name));
+    Err(ApiError { retryable: why == tool::NO_RESULT, ..error })
 }
 
 /// The host and the volume of a datastore's primary.
@@ -171,6 +171,11 @@ fn pending_copy(controller: &Controller, wanted: &Datastore, source: &View) -> R
     let to = volume(&wanted.app, SLOT);
     let home = VOLUMES.get(&controller.store, &[to.as_str()])?.map(|row| row.value);
     let Some(home) = home.filter(|home| home.blank && wanted.source == Source::Copy) else { return Ok(None) };
+    let volume_of_primary = |source: &View| match primary(source)? {
+        (host, volume) if host == home.host => Ok(volume),
+        _ => Err(Fault::DatastoreNotReady.error(format!("{} changed its primary during the fork", source.wanted.name))),
+    };
+    volume_of_primary(source)?;
     let is_prepared = !has_reflinks(controller, &home.host);
     if is_prepared {
         prepare_copy(controller, source, &to)?;
@@ -178,13 +183,8 @@ fn pending_copy(controller: &Controller, wanted: &Datastore, source: &View) -> R
         checkpoint(controller, source);
     }
     // The primary may have changed meanwhile.
-    let (host, from) = primary(&datastores::view(controller, source.wanted.app.as_str())?)?;
-    if host != home.host {
-        return Err(
-            Fault::DatastoreNotReady.error(format!("{} changed its primary during the fork", source.wanted.name))
-        );
-    }
-    Ok(Some(PendingCopy { host, from, to, is_prepared }))
+    let from = volume_of_primary(&datastores::view(controller, source.wanted.app.as_str())?)?;
+    Ok(Some(PendingCopy { host: home.host, from, to, is_prepared }))
 }
 
 /// A copy replays the log since the source's last checkpoint. Without a new one it is only slower to start, so a failure is not fatal.
