@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use flate2::Compression;
 use flate2::write::{DeflateDecoder, DeflateEncoder};
 use types::ReleaseId;
+use types::secret::HIDDEN;
 
 /// The memory for all histories. An app with 55 releases of 50 variables takes about 12 kB. Those that do not fit are sent each time.
 const BYTES_MAX: usize = 32 << 20;
@@ -35,7 +36,7 @@ impl History {
 /// A history that is arriving.
 pub(super) struct Recording {
     digest: String,
-    /// `None` once it is too large.
+    /// `None` once it is too large, or incomplete.
     lines: Option<DeflateEncoder<Vec<u8>>>,
     pub(super) with_bucket: Vec<ReleaseId>,
 }
@@ -47,7 +48,9 @@ impl Recording {
 
     pub(super) fn add(&mut self, line: &[u8]) {
         let Some(lines) = &mut self.lines else { return };
-        if lines.write_all(line).is_err() || lines.get_ref().len() > HISTORY_BYTES_MAX {
+        // A value that the controller could not decrypt may be readable in the next backup, under the same digest.
+        let lacks_value = line.windows(HIDDEN.len()).any(|part| part == HIDDEN.as_bytes());
+        if lacks_value || lines.write_all(line).is_err() || lines.get_ref().len() > HISTORY_BYTES_MAX {
             self.lines = None;
         }
     }
@@ -83,5 +86,22 @@ impl Histories {
             deflated.shrink_to_fit();
             self.keep(digest, History { deflated, with_bucket });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_with_a_value_that_was_not_decrypted_is_not_kept() {
+        let mut histories = Histories::default();
+        for (digest, value) in [("whole", "secret"), ("incomplete", HIDDEN)] {
+            let mut recording = Recording::new(digest.to_owned());
+            recording.add(serde_json::json!({ "env": { "KEY": value } }).to_string().as_bytes());
+            recording.add(b"{}");
+            histories.finish(recording);
+        }
+        assert_eq!(histories.digests(), ["whole"]);
     }
 }
