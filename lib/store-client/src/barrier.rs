@@ -134,6 +134,14 @@ impl Pending {
 #[derive(Clone, Debug, Default)]
 pub struct Fingerprint(Vec<Position>);
 
+impl Fingerprint {
+    /// The store's revision at that time; 0 for the default.
+    #[must_use]
+    pub fn revision(&self) -> u64 {
+        self.0.first().map_or(0, |position| position.revision)
+    }
+}
+
 impl StoreClient {
     /// Wait for at most `limit` until every acknowledged watch of this client and its clones has applied `revision`. Returns the
     /// revision of the last [derived](StoreClient::note_derived) row.
@@ -198,7 +206,7 @@ impl StoreClient {
     /// # Errors
     /// See [`StoreError`].
     pub fn compare(&self, prefixes: &[&str], earlier: &Fingerprint) -> Result<Option<Fingerprint>, StoreError> {
-        let revision = earlier.0.first().map_or(0, |position| position.revision);
+        let revision = earlier.revision();
         let comparisons = self.compare_each(prefixes.iter().map(|prefix| (*prefix, revision)))?;
         let is_same = comparisons.len() == earlier.0.len()
             && comparisons.iter().zip(&earlier.0).all(|(comparison, earlier)| comparison.is_same_as(*earlier));

@@ -46,9 +46,9 @@ impl<T> Kept<T> {
     /// The rows, in the order of their keys. They include every change from before the call.
     pub(super) fn get(&self, store: &StoreClient) -> Result<Vec<Arc<T>>, StoreError> {
         let mut copy = self.copy.lock().unwrap_or_else(PoisonError::into_inner);
-        // The fingerprint is older than the rows that are read after it, so the next call notices a change in between.
         if let Some(fingerprint) = store.compare(&[self.prefix], &copy.fingerprint)? {
-            self.update(store, &mut copy.rows)?;
+            // A row that is newer than the fingerprint could be deleted without changing it.
+            self.update(&store.clone().at(fingerprint.revision()), &mut copy.rows)?;
             copy.fingerprint = fingerprint;
         }
         Ok(copy.rows.values().filter_map(|(_, kept)| kept.clone()).collect())
