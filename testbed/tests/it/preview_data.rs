@@ -39,8 +39,17 @@ impl Console {
     }
 }
 
-fn every_engine_is_forked(has_reflinks: bool) {
-    let options = Options { disk_bytes: Some(16 << 30), has_reflinks, layers: Some(&FEW_LAYERS), ..Options::default() };
+#[derive(Clone, Copy, PartialEq)]
+enum Disk {
+    Xfs,
+    Ext4,
+    /// It has less free space than a copy must leave.
+    FullExt4,
+}
+
+fn every_engine_is_forked(disk: Disk) {
+    let has_reflinks = disk == Disk::Xfs;
+    let options = Options { disk_bytes: Some(8 << 30), has_reflinks, layers: Some(&FEW_LAYERS), ..Options::default() };
     let cluster = &Cluster::start(options);
     cluster.load_layers(&["postgresql-18", "mysql", "redis"]);
     let app = App::from_files(cluster, "shop", &[("index.html", "main")]);
@@ -51,6 +60,10 @@ fn every_engine_is_forked(has_reflinks: bool) {
     }
     app.deploy(&[]);
     let _ = app.slipway_here(&["previews", "on", "--fork"]).ok();
+    if disk == Disk::FullExt4 {
+        let fill = "cd \"$0\"; fallocate -l $(($(df -m --output=avail . | tail -n 1) - 2000))M ballast";
+        let _ = cluster.inside("sh", &["-ec", fill, cluster.path("data").to_str().unwrap()]).ok();
+    }
     let inventory = Inventory::of(cluster);
     let checkpoint = || POSTGRES.send(cluster, "shop", "select redo_lsn from pg_control_checkpoint();");
     let earlier = checkpoint();
@@ -63,7 +76,7 @@ fn every_engine_is_forked(has_reflinks: bool) {
         assert_eq!(words, ["before parent", "before preview"], "{engine}");
         let url = format!("{}_URL", engine.to_uppercase().replace("POSTGRES", "DATABASE"));
         let datastore = Database::of(cluster, &preview, &url).view(cluster).unwrap().wanted;
-        assert_eq!(datastore.source == types::datastore::Source::Copy, has_reflinks, "{engine}");
+        assert_eq!(datastore.source == types::datastore::Source::Copy, disk != Disk::FullExt4, "{engine}");
     }
     let ids = inventory.newer_apps(cluster);
     let _ = app.git(&["push", "slipway", "--delete", "try"]).ok();
@@ -73,13 +86,19 @@ fn every_engine_is_forked(has_reflinks: bool) {
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
 fn cluster_preview_forks_every_engine_with_reflinks() {
-    every_engine_is_forked(true);
+    every_engine_is_forked(Disk::Xfs);
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_preview_forks_every_engine_by_a_copy() {
+    every_engine_is_forked(Disk::Ext4);
 }
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
 fn cluster_preview_forks_every_engine_from_backups() {
-    every_engine_is_forked(false);
+    every_engine_is_forked(Disk::FullExt4);
 }
 
 #[test]
