@@ -1,19 +1,25 @@
 //! Replicated Redis and MySQL, each beside the same programs with two replicas and nothing of ours around them.
 //!
-//! The plain servers run inside the members' jobs, on other ports, so both sides have the same disks, network and limits. The client
+//! The plain servers run in jobs of an ordinary app, so both sides have the same disks, network and memory. The client
 //! runs beside the host of both primaries.
 
+use std::collections::BTreeSet;
 use std::process::Command;
+use std::time::Duration;
 
+use api::controller::{APP_RELEASE, JOBS, Job, NewRelease, RELEASE_CREATE};
 use testbed::cluster::Held;
 use testbed::scenario::failover::equipment;
-use testbed::scenario::pg::{Database, PATIENCE, beside};
-use testbed::{Cluster, Hosts, shell};
-use types::datastore::{Member, View};
+use testbed::scenario::pg::{Database, beside};
+use testbed::{App, Cluster, Hosts, shell};
+use types::ProcessType;
+use types::app::{ProcessVolume, Release};
+use types::datastore::{MemberId, View};
 
 use crate::quantile;
 
 const PLAIN_PORT: u16 = 7000;
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A server that the client can use.
 struct Target {
@@ -23,10 +29,74 @@ struct Target {
     password: String,
 }
 
+/// An idle job of an ordinary app that has the engine's Debian package.
+struct PlainJob<'a> {
+    host: &'a Cluster,
+    id: String,
+    address: String,
+}
+
+impl<'a> PlainJob<'a> {
+    /// One on each host: first on that of the datastore's primary, then on those of its sync and its async.
+    fn start_all(hosts: &'a Hosts, view: &View, package: &str) -> Vec<PlainJob<'a>> {
+        let files = [("index.html", ""), ("Aptfile", package), ("Procfile", "idle: sleep infinity")];
+        let app = App::from_files(&hosts.hosts[0], "plain", &files);
+        app.deploy(&[]);
+        // Its jobs reach each other only on a port that it declares.
+        let settings = format!("process set idle memory=2G --port {PLAIN_PORT} --check exec:true");
+        let _ = app.slipway_here(&Vec::from_iter(settings.split(' '))).ok();
+        let _ = app.slipway_here(&["scale", "web=0"]).ok();
+        add_volumes(&hosts.hosts[0]);
+        let _ = app.slipway_here(&["scale", "idle=3", "--queue"]).ok();
+        let jobs = testkit::wait_for(PATIENCE, || {
+            let mut jobs = hosts.hosts[0].controller().call(&JOBS, &["plain"], &()).unwrap();
+            jobs.retain(|job| job.state == "up" && job.process_type.as_str() == "idle");
+            (BTreeSet::from_iter(jobs.iter().map(|job| &job.host_id)).len() == 3).then_some(jobs)
+        });
+        let jobs = jobs.unwrap_or_else(|| panic!("{}", app.slipway_here(&["ps"])));
+        let state = view.state.as_ref().unwrap();
+        let beside_member = |id: &MemberId| {
+            let name = &view.wanted.seats[&id.seat].host;
+            let is_there = |job: &&Job| job.host_id.as_ref() == Some(name);
+            let (host, id) =
+                (&hosts.hosts[hosts.place(name.as_str())], jobs.iter().find(is_there).unwrap().id.to_string());
+            let address = host.slipway(&["--app", "plain", "exec", &id, "--", "hostname", "-i"]).ok().trim().to_owned();
+            PlainJob { host, id, address }
+        };
+        [&state.primary].into_iter().chain(&state.sync).chain(&state.asyncs).map(beside_member).collect()
+    }
+
+    fn exec_words<'s>(&'s self, script: &'s str) -> [&'s str; 8] {
+        ["--app", "plain", "exec", &self.id, "--", "sh", "-ec", script]
+    }
+
+    /// Run a script until the result is dropped.
+    fn hold(&self, script: &str) -> Held {
+        let binary = shell::binary().display().to_string();
+        self.host.hold(&[&[binary.as_str()][..], &self.exec_words(script)].concat())
+    }
+
+    /// Repeat a script until it succeeds.
+    fn until(&self, script: &str) {
+        let run = || self.host.slipway(&self.exec_words(script));
+        assert!(testkit::wait_for(PATIENCE, || (run().code == 0).then_some(())).is_some(), "{}", run());
+    }
+}
+
+/// Give the plain job of each host a volume. On a job's other files, `fsync` does nothing.
+fn add_volumes(host: &Cluster) {
+    let controller = host.controller();
+    let Release { artifacts, mut processes, env, .. } = controller.call(&APP_RELEASE, &["plain"], &()).unwrap();
+    let volume = ProcessVolume { path: "/data".to_owned(), name: None, each_host: true };
+    processes.get_mut(&"idle".parse::<ProcessType>().unwrap()).unwrap().volumes = vec![volume];
+    let artifacts = artifacts.iter().map(ToString::to_string).collect();
+    let new = NewRelease { app_id: "plain".into(), artifacts, processes, env, deploy: true, ..NewRelease::default() };
+    controller.call(&RELEASE_CREATE, &[], &new).unwrap();
+}
+
 /// A replicated datastore and a single one of an engine.
 struct Subject<'a> {
-    hosts: &'a Hosts,
-    view: View,
+    plain_jobs: Vec<PlainJob<'a>>,
     replicated: Target,
     single: Target,
 }
@@ -38,8 +108,9 @@ impl<'a> Subject<'a> {
             let app = format!("{engine}-{plan}");
             let _ = host.slipway(&["create", &app, "--no-remote"]).ok();
             let _ = host.slipway(&["--app", &app, "resource", "add", engine, "--plan", plan]).ok();
-            let _ = host.slipway(&["--app", &app, engine, "set", "memory=2G"]).ok();
             let database = Database::of(host, &app, &format!("{}_URL", engine.to_uppercase()));
+            let _ = database.until(host, View::is_settled);
+            let _ = host.slipway(&["--app", &app, engine, "set", "memory=2G"]).ok();
             let view = database.until(host, View::is_settled);
             let login = Vec::from_iter(database.login.split([' ', '=']));
             let target = Target {
@@ -51,46 +122,16 @@ impl<'a> Subject<'a> {
             (view, target)
         };
         let (view, replicated) = add("standard");
-        Subject { hosts, view, replicated, single: add("single").1 }
-    }
-
-    /// The primary, the sync and the async.
-    fn members(&self) -> Vec<&Member> {
-        let state = self.view.state.as_ref().unwrap();
-        let ids = [&state.primary].into_iter().chain(&state.sync).chain(&state.asyncs);
-        ids.map(|id| &self.view.members[&id.seat]).collect()
-    }
-
-    fn host_of(&self, member: &Member) -> &'a Cluster {
-        &self.hosts.hosts[self.hosts.place(self.view.wanted.seats[&member.report.id.seat].host.as_str())]
-    }
-
-    fn exec_words(&self, member: &Member, script: &str) -> Vec<String> {
-        let words =
-            ["--app", self.view.wanted.name.as_str(), "exec", "--yes", member.job.as_str(), "--", "sh", "-ec", script];
-        words.map(str::to_owned).into()
-    }
-
-    /// Run a script in a member's job until the result is dropped.
-    fn hold(&self, member: &Member, script: &str) -> Held {
-        let binary = shell::binary().display().to_string();
-        let words = self.exec_words(member, script);
-        self.host_of(member).hold(&Vec::from_iter([&binary].into_iter().chain(&words).map(String::as_str)))
-    }
-
-    /// Repeat a script in a member's job until it succeeds.
-    fn until(&self, member: &Member, script: &str) {
-        let words = self.exec_words(member, script);
-        let run = || self.host_of(member).slipway(&Vec::from_iter(words.iter().map(String::as_str)));
-        assert!(testkit::wait_for(PATIENCE, || (run().code == 0).then_some(())).is_some(), "{}", run());
+        let package = if engine == "redis" { "redis-server" } else { "mariadb-server" };
+        Subject { plain_jobs: PlainJob::start_all(hosts, &view, package), replicated, single: add("single").1 }
     }
 
     fn client(&self, program: &str) -> Command {
-        beside(self.host_of(self.members()[0]), program)
+        beside(self.plain_jobs[0].host, program)
     }
 
     fn plain(&self) -> Target {
-        let address = self.members()[0].address.clone();
+        let address = self.plain_jobs[0].address.clone();
         Target { address, port: PLAIN_PORT, user: "plain".to_owned(), password: "plain".to_owned() }
     }
 
@@ -135,15 +176,15 @@ pub(crate) fn run(engine: &str, rounds: usize) {
 }
 
 fn redis(subject: &Subject<'_>, rounds: usize) {
-    let members = subject.members();
+    let jobs = &subject.plain_jobs;
     let server = format!(
         "mkdir /data/plain; cd /data/plain; exec redis-server --port {PLAIN_PORT} --protected-mode no --save '' \
          --appendonly yes --appendfsync always --repl-diskless-sync-delay 0 --user plain on '>plain' '~*' +@all"
     );
-    let mut servers = vec![subject.hold(members[0], &server)];
-    for member in &members[1..] {
-        servers.push(subject.hold(member, &format!("{server} --replicaof {} {PLAIN_PORT}", members[0].address)));
-        subject.until(member, &format!("redis-cli -p {PLAIN_PORT} info replication | grep -q master_link_status:up"));
+    let mut servers = vec![jobs[0].hold(&server)];
+    for job in &jobs[1..] {
+        servers.push(job.hold(&format!("{server} --replicaof {} {PLAIN_PORT}", jobs[0].address)));
+        job.until(&format!("redis-cli -p {PLAIN_PORT} info replication | grep -q master_link_status:up"));
     }
     for (command, pipeline, requests) in
         [("set", 1, 30_000), ("set", 16, 160_000), ("get", 1, 60_000), ("get", 16, 600_000)]
@@ -162,10 +203,10 @@ fn redis(subject: &Subject<'_>, rounds: usize) {
 
 /// The plain replicas confirm a commit when it is on their disks, as our sync does, and only one of them has to.
 fn mysql(subject: &Subject<'_>, rounds: usize) {
-    let members = subject.members();
+    let jobs = &subject.plain_jobs;
     let console = "mariadb --no-defaults --skip-ssl --socket /dev/shm/plain.sock --user plain --password=plain";
     let mut servers = Vec::new();
-    for (at, member) in members.iter().enumerate() {
+    for (at, job) in jobs.iter().enumerate() {
         let role = match at {
             0 => "--rpl-semi-sync-master-enabled --rpl-semi-sync-master-wait-point=AFTER_SYNC",
             1 => "--rpl-semi-sync-slave-enabled --sync-relay-log=1",
@@ -175,20 +216,20 @@ fn mysql(subject: &Subject<'_>, rounds: usize) {
             "options='--no-defaults --datadir=/data/plain --skip-name-resolve --innodb-use-native-aio=0 --innodb-buffer-pool-size=512M \
                  --innodb-log-file-size=256M'
              mariadb-install-db $options --force --skip-test-db
-             echo \"set sql_log_bin = 0; create database app; grant all on *.* to plain identified by 'plain';\" >/dev/shm/plain.sql
-             exec mariadbd $options --port={PLAIN_PORT} --socket=/dev/shm/plain.sock --init-file=/dev/shm/plain.sql --server-id={} \
+             printf '%s;\\n' 'set sql_log_bin = 0' 'create database app' \"grant all on *.* to plain identified by 'plain'\" >/dev/shm/plain.sql
+             exec /usr/sbin/mariadbd $options --port={PLAIN_PORT} --socket=/dev/shm/plain.sock --init-file=/dev/shm/plain.sql --server-id={} \
                  --log-bin=binlog --relay-log=relay --sync-binlog=1 --binlog-format=row --log-slave-updates \
                  --slave-parallel-threads=4 {role}",
             at + 1
         );
-        servers.push(subject.hold(member, &script));
-        subject.until(member, &format!("{console} -e 'select 1'"));
+        servers.push(job.hold(&script));
+        job.until(&format!("{console} -e 'select 1'"));
     }
-    for member in &members[1..] {
-        let source = format!("master_host='{}', master_port={PLAIN_PORT}", members[0].address);
+    for job in &jobs[1..] {
+        let source = format!("master_host='{}', master_port={PLAIN_PORT}", jobs[0].address);
         let login = "master_user='plain', master_password='plain', master_ssl=0";
-        subject.until(member, &format!("{console} -e \"change master to {source}, {login}; start slave\""));
-        subject.until(member, &format!("{console} -e 'show slave status\\G' | grep -q 'Slave_IO_Running: Yes'"));
+        job.until(&format!("{console} -e \"change master to {source}, {login}; start slave\""));
+        job.until(&format!("{console} -e 'show slave status\\G' | grep -q 'Slave_IO_Running: Yes'"));
     }
     let sysbench = |target: &Target, arguments: &str| {
         let Target { address, port, user, password } = target;
@@ -211,5 +252,5 @@ fn mysql(subject: &Subject<'_>, rounds: usize) {
         }
     }
     let status = format!("{console} -e \"show status like 'Rpl_semi_sync_master_no_tx'\" | grep -qw 0");
-    subject.until(members[0], &status);
+    jobs[0].until(&status);
 }
