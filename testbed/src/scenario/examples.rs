@@ -42,7 +42,7 @@ const FRAMEWORKS: [(&str, &[(&str, &str)]); 2] = [
 /// How often each is measured; the table has medians.
 const ROUNDS: usize = 3;
 
-/// Push each example to a new app, with one line changed, and with no change, in turns with the bare steps and with `peer`: a line
+/// Push each example to a new app, with one line changed, with another, and with no change, in turns with the bare steps and with `peer`: a line
 /// for the shell that deploys the repository it is run in as the app `$0`, and ends when that is live. `only` names some
 /// examples, with commas between them. Gives the table.
 ///
@@ -51,7 +51,7 @@ const ROUNDS: usize = 3;
 #[must_use]
 pub fn run(cluster: &Cluster, peer: Option<&str>, only: Option<&str>) -> String {
     cluster.load_layers(&["nodejs", "go", "build"]);
-    let heads = ["cold", "bare", "peer", "one line", "bare", "peer", "no change", "told"];
+    let heads = ["cold", "bare", "peer", "one line", "bare", "peer", "another", "no change", "told"];
     let mut table = format!("{:<16}{}\n", "seconds", heads.map(|head| format!("{head:>10}")).concat());
     let all = EXAMPLES.into_iter().chain(FRAMEWORKS.map(|(name, _)| (name, name)));
     for (example, name) in all.filter(|(example, _)| only.is_none_or(|only| only.split(',').any(|one| one == *example)))
@@ -78,7 +78,7 @@ pub(super) fn app_of<'a>(cluster: &'a Cluster, name: &str, example: &str) -> App
     }
 }
 
-fn one(cluster: &Cluster, example: &str, name: &str, peer: Option<&str>) -> [Duration; 8] {
+fn one(cluster: &Cluster, example: &str, name: &str, peer: Option<&str>) -> [Duration; 9] {
     let app = app_of(cluster, name, example);
     let ours = || {
         let _ = app.inside("sync", &[]).ok();
@@ -100,8 +100,11 @@ fn one(cluster: &Cluster, example: &str, name: &str, peer: Option<&str>) -> [Dur
     app.change(&[]);
     let changed = [ours(), bare(cluster, &app, example, Cache::Warm), theirs()];
     let builds = cluster.controller().call(&api::controller::BUILDS, &[name], &()).unwrap();
+    let _ = app.inside("sh", &["-c", "git grep -l Hullo | xargs sed -i s/Hullo/Hallo/"]).ok();
     app.change(&[]);
-    let rest = [ours(), Duration::from_millis(builds[0].phases.iter().map(|phase| phase.millis).sum())];
+    let another = ours();
+    app.change(&[]);
+    let rest = [another, ours(), Duration::from_millis(builds[0].phases.iter().map(|phase| phase.millis).sum())];
     let _ = app.slipway_here(&["delete", "--yes"]).ok();
     [&cold[..], &changed, &rest].concat().try_into().unwrap()
 }

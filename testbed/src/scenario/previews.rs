@@ -70,7 +70,7 @@ pub fn get(cluster: &Cluster, app: &str, path: &str) -> Answer {
 fn plain_copy(cluster: &Cluster) -> Duration {
     let script = "cd \"$0\"; sync -f .; from=$(find \"$(du -s volumes/* | sort -n | tail -n 1 | cut -f 2)\" -type d -name base)
         start=$(date +%s%3N); cp -a --reflink=never $from copy; sync -f copy; echo $(($(date +%s%3N) - start)); rm -r copy; sync -f .";
-    let printed = cluster.inside("bash", &["-ec", script, cluster.data().to_str().unwrap()]).ok();
+    let printed = cluster.inside("bash", &["-ec", script, cluster.path("data").to_str().unwrap()]).ok();
     Duration::from_millis(printed.trim().parse().unwrap())
 }
 

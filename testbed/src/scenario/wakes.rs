@@ -44,6 +44,7 @@ for _ in 1 2 3; do
     wait $!
     while { : <>/dev/tcp/127.0.0.1/$PORT; } 2>/dev/null; do read -rt 0.01 -u 4; done
 done 2>/dev/null
+exit 0
 "#;
 
 /// Prints the times of `count` wakes of each of these examples, alternating with the app's own start.
