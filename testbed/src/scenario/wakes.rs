@@ -82,7 +82,8 @@ pub fn among_sleepers(count: u32, sleepers: u32) {
     let (sizes, shutdown) = ([10, sleepers], Shutdown::new());
     let mut clusters = sizes.map(|_| Cluster::start(Options { memory_mb: Some(2_000), ..Options::default() }));
     for (cluster, size) in clusters.iter().zip(sizes) {
-        let (controller, model) = (cluster.controller(), scrapes::model(cluster, "web"));
+        // The controller restarts with a higher limit of memory as the apps grow in number.
+        let (controller, model) = (cluster.controller().patience(LIMIT), scrapes::model(cluster, "web"));
         for name in (1..size).map(|number| format!("app-{number}")) {
             scrapes::copy(&controller, &model, &name);
             let _ = cluster.slipway(&["scale", "web=0", "--wake", "--app", &name]).ok();
