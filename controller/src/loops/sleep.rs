@@ -13,7 +13,7 @@ use api::discovery::{LOADS, Load};
 use api::objects::{APPS, FORMATIONS};
 use controller_core::sleep::{Action, Rest, Seen};
 use stdx::Instant;
-use store_client::table::{Row, TableEvent};
+use store_client::table::{Row, RowChange, TableEvent};
 use types::app::App;
 use types::{ApiError, AppId, ProcessType, ServiceName};
 
@@ -34,6 +34,7 @@ const AGAIN: Duration = Duration::from_millis(300);
 
 enum Message {
     Apps(TableEvent<App>),
+    Formations(TableEvent<()>),
     Loads(TableEvent<Load>),
     Elected(Leading),
 }
@@ -43,6 +44,9 @@ struct Sleeper {
     apps: BTreeMap<String, Row<App>>,
     loads: BTreeMap<String, Row<Load>>,
     rests: BTreeMap<(AppId, ProcessType), Rest>,
+    /// The services of the apps that were wholly asleep at the last look, by app id. Until such an app or one of its formations
+    /// changes, only a waiting request is a reason to read it again.
+    asleep: BTreeMap<String, Vec<ServiceName>>,
     previews: previews::Previews,
     /// Only the leader follows loads: two that follow the same one would scale twice for it.
     scalers: Option<(Leading, Scalers)>,
@@ -56,12 +60,15 @@ pub(crate) fn start(controller: &Arc<Controller>) -> std::io::Result<impl Fn(Lea
     let is_watched = |app: &App| !app.wake.is_empty() || !app.autoscale.is_empty() || app.preview.is_some();
     let apps = APPS.watch(store, &[], shutdown).keeping(move |row| Some(row.value).filter(is_watched));
     forward("watch-apps", apps.map(Message::Apps), tell.clone(), shutdown)?;
+    let formations = FORMATIONS.watch(store, &[], shutdown).keeping(|_| Some(()));
+    forward("watch-counts", formations.map(Message::Formations), tell.clone(), shutdown)?;
     forward("watch-loads", LOADS.watch(store, &[], shutdown).map(Message::Loads), tell.clone(), shutdown)?;
     let sleeper = Sleeper {
         controller: Arc::clone(controller),
         apps: BTreeMap::new(),
         loads: BTreeMap::new(),
         rests: BTreeMap::new(),
+        asleep: BTreeMap::new(),
         previews: previews::Previews::default(),
         scalers: None,
         scale_at: Instant::START,
@@ -98,10 +105,27 @@ impl Sleeper {
 
     fn take(&mut self, message: Message) {
         match message {
-            Message::Apps(event) => drop(event.apply(&mut self.apps)),
+            Message::Apps(event) => {
+                self.forget_changed(&event);
+                event.apply(&mut self.apps);
+            }
+            Message::Formations(event) => self.forget_changed(&event),
             Message::Loads(event) => drop(event.apply(&mut self.loads)),
             Message::Elected(leading) => self.scalers = Some((leading, Scalers::default())),
         }
+    }
+
+    /// Have the next look read the apps whose rows have changed. The id of such a row begins with that of its app.
+    fn forget_changed<T>(&mut self, event: &TableEvent<T>) {
+        let TableEvent::Changes { changes, .. } = event else { return self.asleep.clear() };
+        for RowChange::Put(Row { id, .. }) | RowChange::Deleted { id, .. } in changes {
+            self.asleep.remove(id.split('/').next().unwrap_or(id));
+        }
+    }
+
+    fn stays_asleep(&self, app: &App) -> bool {
+        let is_wanted = |service| self.loads_of(service).any(|load| load.waiting > 0);
+        self.asleep.get(app.id.as_str()).is_some_and(|services| !services.iter().any(is_wanted))
     }
 
     /// Have counts follow their load.
@@ -129,8 +153,11 @@ impl Sleeper {
     fn look_at_all(&mut self, now: Instant) -> bool {
         let all = self.apps.values().map(|row| &row.value);
         let mut all_done = self.previews.check(now, &self.controller, all.clone(), &self.loads);
-        let apps: Vec<App> = all.filter(|app| !app.wake.is_empty() && !app.is_sleeping_preview()).cloned().collect();
-        self.rests.retain(|(id, kind), _| apps.iter().any(|app| app.id == *id && app.wake.contains_key(kind)));
+        let may_sleep = |app: &App| !app.wake.is_empty() && !app.is_sleeping_preview();
+        let apps: Vec<App> = all.filter(|app| may_sleep(app) && !self.stays_asleep(app)).cloned().collect();
+        self.rests.retain(|(id, kind), _| {
+            self.apps.get(id.as_str()).is_some_and(|row| may_sleep(&row.value) && row.value.wake.contains_key(kind))
+        });
         for app in &apps {
             if let Err(error) = self.look_at(now, app) {
                 all_done = false;
@@ -145,6 +172,10 @@ impl Sleeper {
         let release = self.controller.release(release.as_str())?.value;
         let formation = FORMATIONS.get(&self.controller.store, &[app.id.as_str(), release.id.as_str()])?;
         let counts = formation.map(|row| row.value.processes).unwrap_or_default();
+        if app.wake.keys().all(|kind| counts.get(kind).is_none_or(|count| *count == 0)) {
+            let services = app.wake.keys().filter_map(|kind| formations::service_of(app, &release, kind));
+            self.asleep.insert(app.id.to_string(), services.collect());
+        }
         for (kind, wake) in &app.wake {
             let Some(service) = formations::service_of(app, &release, kind) else { continue };
             let seen = self.seen(&service, counts.get(kind).copied().unwrap_or(0));
