@@ -13,10 +13,11 @@ use types::{ApiError, Fault};
 use crate::support::{input, term};
 
 /// The commands that need `--yes` without a terminal, and that do not check it themselves.
-const STRICT: [&str; 11] = [
+const STRICT: [&str; 12] = [
     "move-in-job",
     "move-in-job order",
     "move-in-job upload",
+    "pack-layers",
     "process hand-back",
     "project releases",
     "project rollback",
