@@ -153,9 +153,10 @@ impl Group {
         write(&dir.join("freezer.state"), state)
     }
 
+    /// While the state is `FREEZING`, some process is still in a system call.
     pub(super) fn is_frozen(&self) -> bool {
         let state = self.joined.get(&Controller::Freezer).map(|dir| fs::read_to_string(dir.join("freezer.state")));
-        state.is_some_and(|state| state.is_ok_and(|state| state.trim() != "THAWED"))
+        state.is_some_and(|state| state.is_ok_and(|state| state.trim() == "FROZEN"))
     }
 
     /// Freeze, so that nothing forks away, signal one by one, thaw: SIGKILL acts on the way out of the freezer.
