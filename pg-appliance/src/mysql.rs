@@ -35,6 +35,7 @@ mod primary;
 mod server;
 mod session;
 mod standby;
+mod stream;
 
 use link::Downlinks;
 use primary::Primary;
@@ -295,10 +296,14 @@ impl Appliance for Mysql {
     }
 
     fn scrub(&mut self, pace: &mut dyn Write) -> Result<Scrubbed> {
-        Scrubbed::of_program(
-            copies::read_all(&self.site, pace),
-            &["corrupt", "checksum mismatch", "failed to validate"],
-        )
+        let words = ["corrupt", "checksum mismatch", "failed to validate"];
+        match Scrubbed::of_program(copies::read_all(&self.site, pace), &words)? {
+            // A table that is created meanwhile has a blank first page too, but only until the next read's checkpoint.
+            Scrubbed::Damaged(why) if why.contains("consists of zero bytes") => {
+                Scrubbed::of_program(copies::read_all(&self.site, pace), &words)
+            }
+            scrubbed => Ok(scrubbed),
+        }
     }
 
     fn restore(&mut self, archive: &Archive, backup: &Backup, _: Option<u64>, dir: &Path) -> Result<()> {

@@ -63,15 +63,17 @@ pub(super) fn run_checked(
     };
     site.wait(|| check().and(child.0.try_wait().tried("wait for a child").map(|status| status.is_some())))?;
     let status = child.0.wait().tried("wait for a child")?;
-    if status.success() {
-        return copied.map(drop).tried("copy the backup");
+    // `mbstream` succeeds even if it stops at a file that it cannot create.
+    if status.success() && copied.is_ok() {
+        return Ok(());
     }
     let mut output = Vec::new();
     let length = log.metadata().map_or(0, |found| found.len());
     log.seek(SeekFrom::Start(length.saturating_sub(1 << 20)))
         .and_then(|_| log.read_to_end(&mut output))
         .tried("read a program's output")?;
-    Err(refused(&name, format!("{status}: {}", last_lines(&String::from_utf8_lossy(&output)))))
+    let end = if status.success() { "the copy was cut short".to_owned() } else { status.to_string() };
+    Err(refused(&name, format!("{end}: {}", last_lines(&String::from_utf8_lossy(&output)))))
 }
 
 /// The end of a program's output. Long lines are left out, because they are dumps of damaged pages with a tenant's rows.

@@ -8,8 +8,9 @@ use nix::sys::signal::Signal;
 
 use super::batch::{self, Pipe};
 use super::session::{Session, identifier};
+use super::stream::Checked;
 use super::{ADMIN, conf, temp_dir};
-use crate::error::{Result, Tried as _, refused};
+use crate::error::{Error, Result, Tried as _, refused};
 use crate::program::Program;
 use crate::site::Site;
 
@@ -72,10 +73,25 @@ fn size(path: &Path) -> u64 {
 
 /// Write the files of the running server as a stream. The program verifies the checksum of each InnoDB page.
 pub(super) fn read_all(site: &Site, out: &mut dyn Write) -> Result<()> {
-    batch::run(site, backup_command(site, &temp_dir(site)?)?.arg("--stream=mbstream"), Pipe::To(out))
+    batch::run(site, backup_command(site, &temp_dir(site)?)?.arg("--stream=mbstream"), Pipe::To(&mut Checked::new(out)))
 }
 
+/// Write all changed pages. Otherwise `mariadb-backup` meets every table that was recreated since the last checkpoint, as by
+/// `truncate` or by each start of a standby, and takes some for damaged or copies them twice.
+fn checkpoint(site: &Site) -> Result<()> {
+    // The program's own message is the better one if the server admits nobody.
+    let Ok(mut session) = Session::open(&super::socket(site)) else { return Ok(()) };
+    // The server repeats the checkpoint until nothing is written meanwhile, and looks at this limit after each.
+    session.query("set max_statement_time = 1")?;
+    match session.query_without_timeout(site, "set global innodb_log_checkpoint_now = on") {
+        Ok(_) | Err(Error::Refused { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// The command for a copy that starts now.
 fn backup_command(site: &Site, target: &Path) -> Result<Command> {
+    checkpoint(site)?;
     let mut backup = command("mariadb-backup", &site.database());
     backup.args(["--backup", "--innodb-use-native-aio=0", "--skip-ssl", "--user", ADMIN]);
     backup
