@@ -55,11 +55,20 @@ pub const VOLUME_CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// nears the accepted loss.
 pub const STANDBY_FREEZE_MAX: Duration = Duration::from_millis(500);
 
+/// The age, in nanoseconds, from which a file's change time stands for its content.
+pub const SETTLING_NS: i64 = 1_000_000_000;
+
+/// The size from which a file lengthens a pause so much that a round first waits for its last change to settle.
+pub const STANDBY_LARGE_BYTES: u64 = 16 << 20;
+
 /// Maximum changes that are kept in memory while jobs are frozen, so that they never wait for the network.
 pub const STANDBY_SPOOL_BYTES_MAX: usize = 32 << 20;
 
 /// The size from which a file is cloned while its jobs are frozen, and compared afterwards.
 pub const STANDBY_CLONE_BYTES_MIN: u64 = 1 << 20;
+
+/// The least bytes that a standby's target writes between two syncs. A sync of more holds up those of the other jobs on its disk.
+pub const STANDBY_SYNC_BYTES_MIN: u64 = 1 << 20;
 
 /// Maximum clones of one copy, each with an open descriptor.
 pub const STANDBY_CLONES_MAX: usize = 256;

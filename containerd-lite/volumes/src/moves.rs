@@ -12,7 +12,6 @@ use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::net::Shutdown;
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -74,18 +73,16 @@ impl Volumes {
         entries.into_iter().flatten().flatten().any(|entry| entry.file_name().as_encoded_bytes().starts_with(b"."))
     }
 
-    /// Sync the disk, and return a second before which all changes show in the change times of files. A write
+    /// Sync the disk, and return a time, in nanoseconds, before which all changes show in the change times of files. A write
     /// through a memory mapping sets a file's times only if it is the first after a sync.
     pub fn settle(&self) -> Result<i64, ApiError> {
-        let now = self.file_clock()?;
+        let settled = self.settled()?;
         disk::sync_filesystem(&self.dir).map_err(failed("sync", &self.dir))?;
-        Ok(now - 1)
+        Ok(settled)
     }
 
-    /// The second that the file system gives to a change now. It is read without using space: a full disk is a reason to move.
-    pub(super) fn file_clock(&self) -> Result<i64, ApiError> {
-        disk::touch(&self.dir);
-        Ok(fs::metadata(&self.dir).map_err(failed("inspect", &self.dir))?.ctime())
+    pub(super) fn settled(&self) -> Result<i64, ApiError> {
+        crate::transfer::settled(&self.dir).map_err(failed("inspect", &self.dir))
     }
 
     /// Run one pass of a transfer over volumes and their snapshots. Of the volumes `on_standby`, it has only the snapshots.

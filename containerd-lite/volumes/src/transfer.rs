@@ -41,10 +41,12 @@ mod mirror;
 mod receive;
 mod send;
 mod sent;
+mod survey;
 
 pub(crate) use compare::{Compared, Cursor as CompareCursor};
 pub(crate) use cut::Walked;
 pub(crate) use journal::Journal;
+pub(crate) use mirror::settled;
 pub use receive::receive;
 pub(crate) use receive::receive_whole;
 pub use send::{Roots, Sender};

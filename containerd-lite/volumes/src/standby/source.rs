@@ -14,7 +14,7 @@ use stdx::{Instant, IntoTree as _};
 use super::comparison::{Comparison, Findings};
 use super::pace::{self, Lag, Step};
 use crate::Volumes;
-use crate::limits::{MOVE_STEP_BYTES, STANDBY_SILENCE_MAX};
+use crate::limits::{MOVE_STEP_BYTES, STANDBY_LARGE_BYTES, STANDBY_SILENCE_MAX};
 use crate::snapshots::Frozen;
 use crate::transfer::{Damage, Roots, Sender, Sent, Walked, Wire};
 
@@ -191,14 +191,16 @@ impl<'a> Source<'a> {
         let mut passes = Vec::new();
         let mut settled = i64::MIN;
         let mut walked = Walked::default();
+        self.sender.may_wait = true;
         while pace::next(&passes, pause) == Step::Pass {
-            settled = self.volumes.file_clock()? - 1;
+            settled = self.volumes.settled()?;
             walked = self.sender.ahead(trees, settled, progress)?;
             // No file has changed since the last commit, so that is still the state of the time at which this pass began.
             if !walked.has_changes && passes.is_empty() && self.uncommitted.is_none() {
                 return Ok(Round { cut_at: Some(began), memory_bytes: walked.memory_bytes, ..Round::default() });
             }
             passes.push(walked.took);
+            settled = settled.max(walked.settled);
         }
         let mut round = Round {
             obstacle: Some(too_slow(&walked, self.sender.has_reflinks, pause)),
@@ -229,8 +231,9 @@ impl<'a> Source<'a> {
         progress: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Instant, ApiError> {
         let began = os::clock::now();
+        self.sender.may_wait = false;
         let has_reflinks = std::mem::take(&mut self.sender.has_reflinks);
-        self.sender.ahead((&self.volumes.dir, &self.roots), self.volumes.file_clock()? - 1, progress)?;
+        self.sender.ahead((&self.volumes.dir, &self.roots), self.volumes.settled()?, progress)?;
         self.sender.has_reflinks = has_reflinks;
         check()?;
         self.sender.commit(os::clock::now().since(began))?;
@@ -243,7 +246,7 @@ impl<'a> Source<'a> {
 fn too_slow(walked: &Walked, has_reflinks: bool, pause: Duration) -> String {
     let limit = format!("within the {} ms for which its jobs may be paused", pause.as_millis());
     match &walked.largest {
-        Some((bytes, name)) if !has_reflinks && *bytes >= 32 << 20 => format!(
+        Some((bytes, name)) if !has_reflinks && *bytes >= 2 * STANDBY_LARGE_BYTES => format!(
             "the file {:?} ({}) keeps changing, and cannot be compared {limit}; on XFS or btrfs it is compared without a pause",
             os::text::printable(&name.to_string_lossy(), 80),
             format_size(*bytes)

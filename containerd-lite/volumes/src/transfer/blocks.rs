@@ -2,7 +2,9 @@
 
 use std::fs::File;
 use std::io;
+use std::num::NonZero;
 use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
 
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
@@ -20,6 +22,12 @@ pub(super) fn hash(data: &[u8]) -> Hash {
     let digest = Sha256::digest(data);
     let word = |at: usize| u64::from_le_bytes(digest[at..at + 8].try_into().expect("a range of eight bytes"));
     [word(0), word(8)]
+}
+
+/// The number of threads that share work for which jobs wait.
+pub(super) fn threads() -> usize {
+    static CORES: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, NonZero::get));
+    CORES.min(MOVE_HASH_THREADS_MAX)
 }
 
 /// An open file, with the length that it had when it was opened.
@@ -83,14 +91,13 @@ impl Blocks<'_> {
         Ok(())
     }
 
-    /// The hashes of blocks. Several threads share the work, because the volume's jobs may be waiting for it.
-    pub(super) fn hashes(self, indexes: &[u64]) -> io::Result<Vec<Hash>> {
+    /// The hashes of blocks, computed by at most so many threads.
+    pub(super) fn hashes(self, indexes: &[u64], threads: usize) -> io::Result<Vec<Hash>> {
         let wanted = usize::try_from(indexes.len() as u64 * self.block_bytes / BYTES_PER_THREAD_MIN).unwrap_or(1);
-        if wanted < 2 {
+        if wanted.min(threads) < 2 {
             return self.hash_each(indexes);
         }
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let share = indexes.len().div_ceil(wanted.min(cores).min(MOVE_HASH_THREADS_MAX));
+        let share = indexes.len().div_ceil(wanted.min(threads));
         std::thread::scope(|scope| {
             let start = |part| os::thread::scoped(scope, "move-hash", move || self.hash_each(part));
             let threads = indexes.chunks(share).map(start).collect::<io::Result<Vec<_>>>()?;

@@ -226,4 +226,4 @@ pub(super) fn step(
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -5,11 +5,13 @@ use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::sys::stat::FileStat;
+use nix::sys::stat::{FileStat, fstat};
 use rustix::fs::{Mode, OFlags};
 use stdx::Instant;
 
 use super::Attributes;
+use super::mirror::{changed_ns, settled};
+use crate::limits::SETTLING_NS;
 use crate::snapshots::Frozen;
 
 /// The purpose of a pass.
@@ -32,10 +34,12 @@ pub(crate) struct Walked {
     pub(crate) took: Duration,
     /// For a cut: whether the jobs stayed frozen until its end.
     pub(crate) is_cut: bool,
-    /// The number of entries.
+    /// The number of entries. A cut counts only those that it visits, also for the size of the model.
     pub(crate) entries: u64,
     /// The size and the name of the largest file that the target had, and that was read again in place.
     pub(crate) largest: Option<(u64, CString)>,
+    /// The time before which the pass has trusted change times, at its end.
+    pub(crate) settled: i64,
     /// The size of the model.
     pub(crate) memory_bytes: u64,
 }
@@ -55,6 +59,18 @@ pub(super) struct Cloned {
     pub(super) file: File,
     pub(super) stat: FileStat,
     pub(super) attributes: Attributes,
+}
+
+/// Wait until the change of `file` that `stat` shows has settled, so that no cut has to read the file. Returns
+/// the time that is settled then, or `None` as soon as the file changes again.
+pub(super) fn await_settling(file: &File, stat: &FileStat, dir: &Path) -> Option<i64> {
+    let changed = changed_ns(stat);
+    let outcome = os::clock::wait_for(Duration::from_nanos(SETTLING_NS.cast_unsigned() * 5 / 4), || {
+        let settled = settled(dir).ok();
+        let is_still = fstat(file).is_ok_and(|stat| changed_ns(&stat) == changed);
+        (!is_still || settled.is_none_or(|settled| changed < settled)).then(|| settled.filter(|_| is_still))
+    });
+    outcome.flatten()
 }
 
 /// A file without a name in `dir` that shares the blocks of `source`.

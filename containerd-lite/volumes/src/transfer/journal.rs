@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::receive::{Copy, serve};
 use super::{Op, TransferError, Wire, failed};
+use crate::limits::STANDBY_SYNC_BYTES_MIN;
 
 const NAME: &CStr = c"journal";
 
@@ -39,6 +40,25 @@ struct Cut {
 #[derive(Debug)]
 pub(crate) struct Journal {
     dir: PathBuf,
+}
+
+/// Spreads the syncs of a pass over its writes. The steps grow with the pass, so that a large one needs few.
+#[derive(Default)]
+struct Syncs {
+    written_bytes: u64,
+    synced_bytes: u64,
+}
+
+impl Syncs {
+    /// Count a write. Returns whether a sync is due.
+    fn is_due_after(&mut self, bytes: usize) -> bool {
+        self.written_bytes += bytes as u64;
+        let is_due = self.written_bytes - self.synced_bytes >= STANDBY_SYNC_BYTES_MIN.max(self.synced_bytes / 8);
+        if is_due {
+            self.synced_bytes = self.written_bytes;
+        }
+        is_due
+    }
 }
 
 fn io_error(error: os::file::FileError) -> TransferError {
@@ -113,13 +133,20 @@ impl Journal {
         let dir = self.copy_dir();
         let mut line = Vec::new();
         let mut data = Vec::new();
+        let mut syncs = Syncs::default();
         while input.read_until(b'\n', &mut line).map_err(failed("read", NAME))? > 0 {
             let op = serde_json::from_slice(&line).map_err(failed("read", NAME))?;
+            data.clear();
             if let Op::Write { len, .. } = op {
                 data.resize(usize::try_from(len).unwrap_or(0), 0);
                 input.read_exact(&mut data).map_err(failed("read", NAME))?;
+            } else if matches!(op, Op::Close(_)) {
+                copy.with_file(crate::sys::start_writeback)?;
             }
             copy.apply(op, &data, &dir)?;
+            if syncs.is_due_after(data.len()) {
+                copy.with_file(File::sync_data)?;
+            }
             line.clear();
         }
         copy.apply(Op::Sync, &[], &dir)
@@ -178,7 +205,7 @@ struct Receiver<'a> {
     cut: Option<Cut>,
     /// The number of the last pass that has a file, and that file while it is open.
     last_pass: u64,
-    pass: Option<BufWriter<File>>,
+    pass: Option<(BufWriter<File>, Syncs)>,
     /// The directories of the volumes after the last commit.
     trees: Vec<PathBuf>,
 }
@@ -199,18 +226,20 @@ impl Receiver<'_> {
     }
 
     fn append(&mut self, op: &Op, data: &[u8]) -> io::Result<()> {
-        let out = if let Some(out) = &mut self.pass {
-            out
+        let (out, syncs) = if let Some(pass) = &mut self.pass {
+            pass
         } else {
             self.last_pass += 1;
-            self.pass.insert(BufWriter::with_capacity(256 << 10, File::create(self.journal.pass_file(self.last_pass))?))
+            let file = File::create(self.journal.pass_file(self.last_pass))?;
+            self.pass.insert((BufWriter::with_capacity(256 << 10, file), Syncs::default()))
         };
         serde_json::to_writer(&mut *out, op)?;
-        out.write_all(b"\n").and_then(|()| out.write_all(data))
+        out.write_all(b"\n").and_then(|()| out.write_all(data))?;
+        if syncs.is_due_after(data.len()) { out.get_ref().sync_data() } else { Ok(()) }
     }
 
     fn end_pass(&mut self) -> Result<(), TransferError> {
-        self.pass.take().map_or(Ok(()), |mut out| out.flush()).map_err(failed("write", NAME))
+        self.pass.take().map_or(Ok(()), |(mut out, _)| out.flush()).map_err(failed("write", NAME))
     }
 
     fn list_trees(&mut self) -> Result<(), TransferError> {

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::fs::File;
+use std::io;
+use std::path::Path;
 
 use data_dir::tree;
 use nix::dir::Dir;
@@ -10,8 +12,9 @@ use nix::fcntl::{AtFlags, OFlag, openat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstatat};
 use serde::{Deserialize, Serialize};
 
-use super::blocks::{Blocks, Hash};
+use super::blocks::{Blocks, Hash, threads};
 use super::{Listed, TransferError, Wire, failed};
+use crate::limits::SETTLING_NS;
 
 /// The levels above a volume's files in the deepest case: the snapshots of a volume, one snapshot, and its tree.
 const LEVELS_ABOVE: usize = 3;
@@ -24,11 +27,23 @@ pub(super) struct Version {
 }
 
 impl Version {
-    /// `None` if the entry changed in the second `settled` or later, when another change might not alter its time.
+    /// `None` if the entry changed at the nanosecond `settled` or later, when another change might not alter its time.
     pub(super) fn of(stat: &FileStat, settled: i64) -> Option<Version> {
-        (stat.st_ctime < settled)
+        (changed_ns(stat) < settled)
             .then_some(Version { inode: stat.st_ino, changed: (stat.st_ctime, stat.st_ctime_nsec) })
     }
+}
+
+/// The change time of an entry, in nanoseconds.
+pub(super) fn changed_ns(stat: &FileStat) -> i64 {
+    stat.st_ctime.saturating_mul(1_000_000_000).saturating_add(stat.st_ctime_nsec)
+}
+
+/// The time of a second ago, in nanoseconds, by the clock of the file system of `dir`. The second allows for direct writes, which end
+/// some time after they have set a file's times. The clock is read without using space: a full disk is a reason to move.
+pub(crate) fn settled(dir: &Path) -> io::Result<i64> {
+    data_dir::disk::touch(dir);
+    Ok(changed_ns(&nix::sys::stat::stat(dir)?) - SETTLING_NS)
 }
 
 /// An entry of the target's copy.
@@ -164,7 +179,7 @@ fn list_file(name: &CString, blocks: Blocks<'_>, wire: &mut Wire) -> Result<(), 
         let indexes = blocks.with_data(next).map_err(failed("read", name))?;
         let Some(last) = indexes.last() else { return Ok(()) };
         next = last + 1;
-        for (index, hash) in indexes.iter().zip(blocks.hashes(&indexes).map_err(failed("read", name))?) {
+        for (index, hash) in indexes.iter().zip(blocks.hashes(&indexes, threads()).map_err(failed("read", name))?) {
             wire.write(&Listed::Block(*index, hash))?;
         }
     }

@@ -130,6 +130,12 @@ impl Copy {
         Ok((name, file))
     }
 
+    /// Begin or complete a sync of the open file.
+    pub(super) fn with_file(&self, sync: fn(&File) -> io::Result<()>) -> Result<(), TransferError> {
+        let (name, file) = self.file()?;
+        sync(file).map_err(failed("sync", name))
+    }
+
     pub(super) fn apply(&mut self, op: Op, data: &[u8], path: &Path) -> Result<(), TransferError> {
         match op {
             Op::Enter(name) => self.enter(name),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,17 +13,19 @@ use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
+use nix::unistd::{Whence, lseek};
 use stdx::IntoTree as _;
 
 use super::blocks::{self, Blocks, Hash};
 use super::compare::{self, Compared, Cursor, UNKNOWN};
-use super::cut::{Cloned, Freeze, Purpose, Walked, clone_file};
+use super::cut::{Cloned, Freeze, Purpose, Walked, await_settling, clone_file};
 use super::mirror::{self, Entries, Kind, Known, Mirror, Version};
 use super::sent::{self, Sent};
+use super::survey::{Survey, Surveyed};
 use super::{Attributes, Hello, Op, TransferError, Wire, failed};
 use crate::limits::{
     MOVE_BLOCK_BYTES, MOVE_BLOCKS_WANTED, MOVE_MEMORY_SHARE, MOVE_STEP_BYTES, MOVE_XATTR_BYTES_MAX,
-    STANDBY_CLONE_BYTES_MIN, STANDBY_CLONES_MAX, STANDBY_SPOOL_BYTES_MAX,
+    STANDBY_CLONE_BYTES_MIN, STANDBY_CLONES_MAX, STANDBY_LARGE_BYTES, STANDBY_SPOOL_BYTES_MAX,
 };
 use crate::snapshots::Frozen;
 
@@ -51,6 +54,8 @@ pub struct Sender {
     pub(crate) memory_bytes: u64,
     /// Whether a standby's cut can clone files.
     pub(crate) has_reflinks: bool,
+    /// Whether a pass ahead may wait for a large file to settle. The first wait clears it.
+    pub(crate) may_wait: bool,
 }
 
 impl Sender {
@@ -61,10 +66,18 @@ impl Sender {
         wire.request(&Hello { block_bytes, total_bytes })?;
         let mirror = Mirror::read(&mut wire, &mut || progress(0))?;
         let memory_bytes = os::memory::total_bytes().unwrap_or(1 << 30) / MOVE_MEMORY_SHARE;
-        Ok(Sender { wire, block_bytes, mirror, sent: Sent::default(), memory_bytes, has_reflinks: false })
+        Ok(Sender {
+            wire,
+            block_bytes,
+            mirror,
+            sent: Sent::default(),
+            memory_bytes,
+            has_reflinks: false,
+            may_wait: false,
+        })
     }
 
-    /// Send all changes, and wait until the target has synced them. Entries that changed in the second `settled` or
+    /// Send all changes, and wait until the target has synced them. Entries that changed at the nanosecond `settled` or
     /// later are read again by the next pass.
     pub fn pass(
         mut self,
@@ -133,9 +146,16 @@ impl Sender {
     ) -> Result<Walked, TransferError> {
         let began = os::clock::now();
         let before = std::mem::take(&mut self.mirror.dirs);
+        let mut surveyed = BTreeMap::new();
+        if let Some(Freeze { until, .. }) = freeze {
+            let file_bytes_max = if self.has_reflinks { STANDBY_CLONE_BYTES_MIN - 1 } else { STANDBY_LARGE_BYTES / 2 };
+            let survey = Survey { model: &before, settled, block_bytes: self.block_bytes, file_bytes_max, until };
+            surveyed = survey.run(tree::open(dir)?, roots);
+        }
         let mut pass = Pass {
             sender: self,
             before,
+            surveyed,
             levels: Vec::new(),
             links: BTreeMap::new(),
             settled,
@@ -151,6 +171,7 @@ impl Sender {
         pass.walk(tree::open(dir)?, roots)?;
         pass.walked.is_cut = pass.freeze.as_ref().is_some_and(|freeze| freeze.jobs.holds());
         pass.walked.took = os::clock::now().since(began).saturating_sub(pass.waited);
+        pass.walked.settled = pass.settled;
         pass.thaw()?;
         std::mem::take(&mut pass.clones).into_iter().try_for_each(|clone| pass.send_clone(clone))?;
         Ok(pass.walked)
@@ -163,9 +184,10 @@ struct Level {
     name: CString,
     key: u64,
     names: std::vec::IntoIter<CString>,
-    /// The target's entries that this pass has not reached yet.
-    before: Entries,
-    after: Entries,
+    /// The target's entries. Each is taken out while it is visited.
+    entries: Entries,
+    /// The blocks of files that a survey has hashed.
+    hashes: BTreeMap<CString, Vec<(u64, Hash)>>,
     /// Whether the target has entered it. Unchanged directories cause no messages.
     is_entered: bool,
 }
@@ -179,6 +201,7 @@ struct FirstName {
 struct Pass<'a, 'p, 'f> {
     sender: &'a mut Sender,
     before: BTreeMap<u64, Entries>,
+    surveyed: BTreeMap<u64, Surveyed>,
     levels: Vec<Level>,
     /// By inode.
     links: BTreeMap<u64, FirstName>,
@@ -198,7 +221,8 @@ struct Pass<'a, 'p, 'f> {
 impl Pass<'_, '_, '_> {
     /// Iterative, because the tree's owner controls its depth and could overflow the stack.
     fn walk(&mut self, top: Dir, roots: &Roots) -> Result<(), TransferError> {
-        self.push(top, CString::default(), 0, roots.keys().cloned().collect())?;
+        let all = self.compared(0, roots.keys().cloned().collect());
+        self.push(top, CString::default(), 0, all)?;
         loop {
             let depth = self.levels.len();
             let Some(level) = self.levels.last_mut() else { return Ok(()) };
@@ -206,7 +230,7 @@ impl Pass<'_, '_, '_> {
                 self.pop()?;
                 continue;
             };
-            let known = level.before.remove(&name);
+            let known = level.entries.remove(&name);
             self.walked.entries += 1;
             let path = roots.get(&name).filter(|_| depth == 1).unwrap_or(&name);
             let stat = match fstatat(&level.dir, path.as_c_str(), AtFlags::AT_SYMLINK_NOFOLLOW) {
@@ -221,7 +245,7 @@ impl Pass<'_, '_, '_> {
                 (Some(below), _) => self.directory(name, below, known)?,
                 (None, Some(stat)) if depth > 1 => {
                     let known = self.entry(&name, &stat, known)?;
-                    self.level().after.extend(known.map(|known| (name, known)));
+                    self.level().entries.extend(known.map(|known| (name, known)));
                 }
                 _ => self.remove(&name, known)?,
             }
@@ -232,14 +256,23 @@ impl Pass<'_, '_, '_> {
         self.levels.last_mut().expect("entries are visited within a directory")
     }
 
-    /// Begin a directory, first removing the entries that the source lacks.
-    fn push(&mut self, dir: Dir, name: CString, key: u64, names: Vec<CString>) -> Result<(), TransferError> {
-        let mut before = self.before.remove(&key).unwrap_or_default();
+    /// The work for a directory with these names that no survey has covered.
+    fn compared(&self, key: u64, names: Vec<CString>) -> Surveyed {
         let wanted: BTreeSet<&CString> = names.iter().into_set();
-        let gone: Vec<CString> = before.keys().filter(|name| !wanted.contains(name)).cloned().collect();
-        before.retain(|name, _| wanted.contains(name));
+        let known = self.before.get(&key).into_iter().flat_map(Entries::keys);
+        let gone = known.filter(|name| !wanted.contains(name)).cloned().collect();
+        Surveyed { names, gone, hashes: BTreeMap::new() }
+    }
+
+    /// Begin a directory, first removing the entries that the source lacks.
+    fn push(&mut self, dir: Dir, name: CString, key: u64, work: Surveyed) -> Result<(), TransferError> {
+        let Surveyed { names, gone, hashes } = work;
+        let mut entries = self.before.remove(&key).unwrap_or_default();
+        for name in &gone {
+            entries.remove(name);
+        }
         let is_entered = self.levels.is_empty();
-        self.levels.push(Level { dir, name, key, names: names.into_iter(), before, after: Entries::new(), is_entered });
+        self.levels.push(Level { dir, name, key, names: names.into_iter(), entries, hashes, is_entered });
         gone.into_iter().try_for_each(|name| self.send(&Op::Remove(name)))
     }
 
@@ -249,7 +282,7 @@ impl Pass<'_, '_, '_> {
             let attributes = attributes(&level.dir, &level.name)?;
             self.send(&Op::Leave(attributes))?;
         }
-        self.sender.mirror.dirs.insert(level.key, level.after);
+        self.sender.mirror.dirs.insert(level.key, level.entries);
         Ok(())
     }
 
@@ -308,9 +341,12 @@ impl Pass<'_, '_, '_> {
                 (self.sender.mirror.new_key(), false)
             }
         };
-        self.level().after.insert(name.clone(), Known { version, kind: Kind::Dir(key) });
-        let names = tree::names(&mut dir)?;
-        self.push(dir, name, key, names)?;
+        self.level().entries.insert(name.clone(), Known { version, kind: Kind::Dir(key) });
+        let work = match self.surveyed.remove(&key) {
+            Some(work) => work,
+            None => self.compared(key, tree::names(&mut dir)?),
+        };
+        self.push(dir, name, key, work)?;
         if is_same { Ok(()) } else { self.enter() }
     }
 
@@ -389,6 +425,13 @@ impl Pass<'_, '_, '_> {
             return Ok(None);
         };
         let len = stat.st_size.cast_unsigned();
+        let is_recent = Version::of(&stat, self.settled).is_none();
+        if self.purpose == Purpose::Ahead && is_recent && len >= STANDBY_LARGE_BYTES && self.sender.may_wait {
+            self.sender.may_wait = false;
+            let began = os::clock::now();
+            self.settled = await_settling(&file, &stat, self.dir).unwrap_or(self.settled);
+            self.waited += os::clock::now().since(began);
+        }
         // A cut does not wait for the writeback that makes a version trustworthy.
         let version = Version::of(&stat, self.settled).filter(|_| self.purpose != Purpose::Cut);
         let is_cloned = self.sender.has_reflinks && len >= STANDBY_CLONE_BYTES_MIN;
@@ -429,7 +472,10 @@ impl Pass<'_, '_, '_> {
         let blocks = Blocks { file: &file, len, block_bytes: self.sender.block_bytes };
         let standby_version = if self.purpose == Purpose::Ahead { version } else { None };
         let has_arrived = standby_version.is_some_and(|version| self.sender.sent.has_arrived(version, before, blocks));
-        let after = self.content(name, (&file, len), (before, has_arrived))?;
+        // The jobs keep half of the cores, unless the time of this pass must predict that of a cut.
+        let threads = if standby_version.is_some() { blocks::threads().div_ceil(2) } else { blocks::threads() };
+        let surveyed = self.level().hashes.remove(name).unwrap_or_default();
+        let after = self.content(name, blocks, (before, has_arrived), (&surveyed, threads))?;
         if let Some(version) = standby_version {
             self.sender.sent.record(version, sent::digest(&after, blocks));
         }
@@ -441,21 +487,23 @@ impl Pass<'_, '_, '_> {
         let known = self.sender.mirror.dirs.get_mut(&key).and_then(|entries| entries.remove(&name));
         let Some(Known { kind: Kind::File(before), .. }) = known else { return Ok(()) };
         path.iter().try_for_each(|dir| self.send(&Op::Enter(dir.clone())))?;
-        let after = self.content(&name, (&file, stat.st_size.cast_unsigned()), (&before, false))?;
+        let blocks = Blocks { file: &file, len: stat.st_size.cast_unsigned(), block_bytes: self.sender.block_bytes };
+        let after = self.content(&name, blocks, (&before, false), (&[], blocks::threads().div_ceil(2)))?;
         self.send(&Op::Close(attributes))?;
         self.sender.mirror.dirs.entry(key).or_default().insert(name, Known { version: None, kind: Kind::File(after) });
         path.iter().try_for_each(|_| self.send(&Op::Up))
     }
 
     /// Open a file on the target, and send the blocks that differ from `before`. Returns the blocks that it then has. If this
-    /// version `has_arrived`, a difference would be damage to the source, so only the blocks that the target lacks are sent.
+    /// version `has_arrived`, a difference would be damage to the source, so only the blocks that the target lacks are sent. Blocks are hashed
+    /// by so many `threads`, unless they are `surveyed`.
     fn content(
         &mut self,
         name: &CString,
-        (file, len): (&File, u64),
+        blocks: Blocks<'_>,
         (before, has_arrived): (&[(u64, Hash)], bool),
+        (surveyed, threads): (&[(u64, Hash)], usize),
     ) -> Result<Vec<(u64, Hash)>, TransferError> {
-        let blocks = Blocks { file, len, block_bytes: self.sender.block_bytes };
         self.send(&Op::Open(name.clone(), blocks.len))?;
         let mut after: Vec<(u64, Hash)> = Vec::new();
         let mut buffer = Vec::new();
@@ -468,8 +516,10 @@ impl Pass<'_, '_, '_> {
             let is_new = before.last().is_none_or(|(last, _)| *last < next);
             let hashes = if is_new || has_arrived {
                 Vec::new()
+            } else if let Some(hashes) = indexes.iter().map(|index| find(surveyed, *index)).collect() {
+                hashes
             } else {
-                blocks.hashes(&indexes).map_err(failed("read", name))?
+                blocks.hashes(&indexes, threads).map_err(failed("read", name))?
             };
             self.advance(0, indexes.len() as u64 * BLOCK_BYTES)?;
             for (at, index) in indexes.into_iter().enumerate() {
@@ -539,6 +589,10 @@ pub(super) fn open(dir: &Dir, name: &CStr) -> Result<Option<(File, FileStat)>, T
         Err(Errno::ENOENT | Errno::ELOOP | Errno::ENXIO) => return Ok(None),
         Err(error) => return Err(failed("open", name)(error)),
     };
+    // A write sets the times before it changes the content and the length. These calls wait for one that is in progress: the first on
+    // ext4 and btrfs, the second on XFS. They fail for what is no regular file.
+    let _ = lseek(&file, 0, Whence::SeekData);
+    let _ = file.read_at(&mut [0], 0);
     let stat = fstat(&file).map_err(failed("inspect", name))?;
     Ok((tree::kind(&stat) == SFlag::S_IFREG).then_some((file, stat)))
 }

@@ -11,7 +11,7 @@ use super::super::{Damage, Journal, Roots, Sender};
 use super::*;
 
 /// Run `test` with a source directory whose tree `data` has a connected standby, and with the path of that tree's copy.
-fn with_standby(test: impl FnOnce(&mut Sender, &Path, &Path)) {
+pub(in crate::transfer) fn with_standby(test: impl FnOnce(&mut Sender, &Path, &Path)) {
     connect(&testkit::TempDir::new("compare"), test);
 }
 
@@ -29,7 +29,7 @@ fn connect(dir: &testkit::TempDir, test: impl FnOnce(&mut Sender, &Path, &Path))
     });
 }
 
-/// Send and commit the changes. Files that changed before the second `settled` are read again only if they change again.
+/// Send and commit the changes. Files that changed before the time `settled` are read again only if they change again.
 fn round(sender: &mut Sender, from: &Path, settled: i64) {
     let roots = Roots::from([(c"data".to_owned(), c"data".to_owned())]);
     sender.ahead((from, &roots), settled, &mut |_| true).unwrap();
