@@ -113,3 +113,26 @@ fn index_finds_the_rows_of_a_key_after_any_writes_and_a_repair() {
         }
     }
 }
+
+#[test]
+fn changes_since_a_revision_are_found_without_reading_the_rest() {
+    let member = Member::start();
+    let client = member.client();
+    let mut known = BTreeSet::from_iter(fill(&client, 0));
+    let mut rng = Rng::new(1);
+    for count in [0, 1, 1, 5, 100] {
+        let since = client.revision("k/").unwrap();
+        let mut draw = || BTreeSet::from_iter((0..count).map(|_| format!("k/{:05}", rng.below(1_600))));
+        let (written, removed) = (draw(), draw());
+        written.iter().for_each(|key| _ = client.put(key, b"y", None).unwrap());
+        removed.iter().for_each(|key| _ = client.delete(key).unwrap());
+        let then = client.clone().at(client.revision("k/").unwrap());
+        client.delete("k/00000").unwrap();
+        let newer = keys(then.scan("k/").newer_than(since));
+        assert!(newer.iter().eq(written.difference(&removed)));
+        known.extend(newer);
+        let deleted = then.deleted_among("k/", &Vec::from_iter(known.iter().map(String::as_str))).unwrap();
+        assert_eq!(deleted, Vec::from_iter(known.intersection(&removed)));
+        known = BTreeSet::from_iter(keys(client.scan("k/")));
+    }
+}

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::wire::{Int, RangeRequest, RequestOp, TxnRequest};
+use super::wire::{Int, RangeReply, RangeRequest, RequestOp, TxnRequest};
 use super::{Repeat, StoreClient, StoreError, endpoints, prefix_end, unsigned};
 
 mod cursor;
@@ -140,6 +140,12 @@ impl Fingerprint {
     pub fn revision(&self) -> u64 {
         self.0.first().map_or(0, |position| position.revision)
     }
+
+    /// The number of keys.
+    #[must_use]
+    pub fn keys(&self) -> u64 {
+        self.0.iter().map(|position| position.keys).sum()
+    }
 }
 
 impl StoreClient {
@@ -201,13 +207,19 @@ impl StoreClient {
     }
 
     /// The fingerprint of the keys under `prefixes`, if they differ from an `earlier` one of the same prefixes. They always differ
-    /// from the default. No record is transferred.
+    /// from the default. No record is transferred. For one prefix, the read has this client's freshness.
     ///
     /// # Errors
     /// See [`StoreError`].
     pub fn compare(&self, prefixes: &[&str], earlier: &Fingerprint) -> Result<Option<Fingerprint>, StoreError> {
         let revision = earlier.revision();
-        let comparisons = self.compare_each(prefixes.iter().map(|prefix| (*prefix, revision)))?;
+        let comparisons = if let [prefix] = prefixes {
+            let request = RangeRequest { serializable: self.is_stale, ..question(prefix, revision) };
+            let reply = self.call(&endpoints::RANGE, &request, Repeat::Harmless)?;
+            vec![comparison(unsigned(reply.header.revision), &reply)]
+        } else {
+            self.compare_each(prefixes.iter().map(|prefix| (*prefix, revision)))?
+        };
         let is_same = comparisons.len() == earlier.0.len()
             && comparisons.iter().zip(&earlier.0).all(|(comparison, earlier)| comparison.is_same_as(*earlier));
         if is_same {
@@ -218,26 +230,27 @@ impl StoreClient {
 
     /// Compare the keys under each prefix with a revision, in one linearizable read.
     fn compare_each<'a>(&self, earlier: impl Iterator<Item = (&'a str, u64)>) -> Result<Vec<Comparison>, StoreError> {
-        let read = |(prefix, revision): (&str, u64)| RequestOp {
-            // The count of a range disregards its filters.
-            request_range: Some(RangeRequest {
-                key: prefix.into(),
-                range_end: prefix_end(prefix).into(),
-                min_mod_revision: Int(i64::try_from(revision + 1).unwrap_or(i64::MAX)),
-                limit: Int(1),
-                keys_only: true,
-                ..RangeRequest::default()
-            }),
-            ..RequestOp::default()
-        };
+        let read =
+            |(prefix, revision)| RequestOp { request_range: Some(question(prefix, revision)), ..RequestOp::default() };
         let request = TxnRequest { success: earlier.map(read).collect(), ..TxnRequest::default() };
         let reply = self.call(&endpoints::TXN, &request, Repeat::Harmless)?;
-        let revision = unsigned(reply.header.revision);
-        let ranges = reply.responses.into_iter().filter_map(|response| response.response_range);
-        let comparisons = ranges.map(|range| Comparison {
-            now: Position { revision, keys: unsigned(range.count) },
-            has_newer_key: !range.kvs.is_empty(),
-        });
-        Ok(comparisons.collect())
+        let ranges = reply.responses.iter().filter_map(|response| response.response_range.as_ref());
+        Ok(ranges.map(|range| comparison(unsigned(reply.header.revision), range)).collect())
     }
+}
+
+/// The request for the number of keys under `prefix`, and for one that is newer than `revision`. A count disregards the filters.
+fn question(prefix: &str, revision: u64) -> RangeRequest {
+    RangeRequest {
+        key: prefix.into(),
+        range_end: prefix_end(prefix).into(),
+        min_mod_revision: Int(i64::try_from(revision + 1).unwrap_or(i64::MAX)),
+        limit: Int(1),
+        keys_only: true,
+        ..RangeRequest::default()
+    }
+}
+
+fn comparison(revision: u64, range: &RangeReply) -> Comparison {
+    Comparison { now: Position { revision, keys: unsigned(range.count) }, has_newer_key: !range.kvs.is_empty() }
 }

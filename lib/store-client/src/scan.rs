@@ -1,6 +1,8 @@
 //! Reads of a range in pages that are bounded in rows and in bytes.
 
-use super::wire::{Int, RangeReply, RangeRequest, SortOrder};
+use std::collections::BTreeSet;
+
+use super::wire::{Int, RangeReply, RangeRequest, RequestOp, SortOrder, TxnRequest};
 use super::{OUT_OF_RANGE, Record, Repeat, StoreClient, StoreError, endpoints, prefix_end, unsigned};
 
 /// The most records of a page.
@@ -11,6 +13,10 @@ pub const PAGE_BYTES: usize = 1 << 20;
 
 /// Attempts at a listing whose revision is compacted between pages.
 const LIST_TRIES_MAX: u32 = 4;
+
+/// The parts of a range that one transaction counts, and the least keys of each.
+const PARTS_MAX: usize = 100;
+const PART_KEYS_MIN: usize = 32;
 
 /// The records of a range in the order of their keys, read a page at a time.
 ///
@@ -66,6 +72,34 @@ impl StoreClient {
             }
         }
     }
+
+    /// The deleted ones among sorted keys, which must include every key that exists under `prefix` at this client's revision. Parts
+    /// of the range are counted, and only those that lack a key are read.
+    ///
+    /// # Errors
+    /// See [`StoreError`].
+    pub fn deleted_among<'a>(&self, prefix: &str, keys: &[&'a str]) -> Result<Vec<&'a str>, StoreError> {
+        let parts = Vec::from_iter(keys.chunks(keys.len().div_ceil(PARTS_MAX).max(PART_KEYS_MIN)));
+        let end =
+            |nth: usize| parts.get(nth + 1).map_or_else(|| prefix_end(prefix), |next| next[0].as_bytes().to_vec());
+        let count = |nth: usize| {
+            let range =
+                RangeRequest { key: parts[nth][0].into(), range_end: end(nth).into(), count_only: true, ..self.read() };
+            RequestOp { request_range: Some(range), ..RequestOp::default() }
+        };
+        let request = TxnRequest { success: (0..parts.len()).map(count).collect(), ..TxnRequest::default() };
+        let mut responses = self.call(&endpoints::TXN, &request, Repeat::Harmless)?.responses.into_iter();
+        let mut deleted = Vec::new();
+        for (nth, part) in parts.iter().enumerate() {
+            let count = responses.next().and_then(|response| usize::try_from(response.response_range?.count.0).ok());
+            if count != Some(part.len()) {
+                let present = self.scan_between(part[0], &end(nth)).keys_only().map(|record| Ok(record?.key));
+                let present = present.collect::<Result<BTreeSet<String>, StoreError>>()?;
+                deleted.extend(part.iter().filter(|key| !present.contains(**key)));
+            }
+        }
+        Ok(deleted)
+    }
 }
 
 impl Scan {
@@ -77,6 +111,13 @@ impl Scan {
     /// Leave the values out.
     pub fn keys_only(self) -> Scan {
         self.with(|request| request.keys_only = true)
+    }
+
+    /// Leave out the records that were last written at `revision` or before.
+    pub fn newer_than(self, revision: u64) -> Scan {
+        // Without a filter, the store stops collecting at the end of a page.
+        let least = if revision == 0 { 0 } else { i64::try_from(revision + 1).unwrap_or(i64::MAX) };
+        self.with(|request| request.min_mod_revision = Int(least))
     }
 
     /// Read only `rows` records at first, for a caller that may need no more. Later pages grow.

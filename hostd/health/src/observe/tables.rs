@@ -8,7 +8,6 @@ use api::cell::{FORMATIONS, TASK_PROGRESS, TASKS};
 use api::certificates::{CERTIFICATES, CertificateRecord};
 use api::discovery::INSTANCES;
 use api::objects::{APPS, ROUTES};
-use stdx::IntoTree as _;
 use store_client::barrier::Fingerprint;
 use store_client::table::Row;
 use store_client::{Record, StoreClient, StoreError};
@@ -16,9 +15,6 @@ use types::AppId;
 use types::app::App;
 use types::cell::{FormationSpec, Overlap, Task, TaskProgress};
 use types::route::Route;
-
-/// The number of changed rows above which reading the whole table takes less than a request for each.
-const SINGLE_READS_MAX: usize = 50;
 
 /// The part of a record that checks use; `None` if they have no use for it.
 type Keep<T> = fn(&Record) -> Result<Option<T>, StoreError>;
@@ -38,52 +34,46 @@ struct Copy<T> {
     rows: BTreeMap<String, (u64, Option<Arc<T>>)>,
 }
 
+impl<T> Copy<T> {
+    fn empty() -> Copy<T> {
+        Copy { fingerprint: Fingerprint::default(), rows: BTreeMap::new() }
+    }
+}
+
 impl<T> Kept<T> {
     fn new(prefix: &'static str, keep: Keep<T>) -> Kept<T> {
-        Kept { prefix, keep, copy: Mutex::new(Copy { fingerprint: Fingerprint::default(), rows: BTreeMap::new() }) }
+        Kept { prefix, keep, copy: Mutex::new(Copy::empty()) }
     }
 
     /// The rows, in the order of their keys. They include every change from before the call.
     pub(super) fn get(&self, store: &StoreClient) -> Result<Vec<Arc<T>>, StoreError> {
         let mut copy = self.copy.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(fingerprint) = store.compare(&[self.prefix], &copy.fingerprint)? {
-            // A row that is newer than the fingerprint could be deleted without changing it.
-            self.update(&store.clone().at(fingerprint.revision()), &mut copy.rows)?;
-            copy.fingerprint = fingerprint;
+            // After a failure, the next call starts from nothing.
+            let earlier = std::mem::replace(&mut *copy, Copy::empty());
+            *copy = self.updated(store, earlier, fingerprint)?;
         }
         Ok(copy.rows.values().filter_map(|(_, kept)| kept.clone()).collect())
     }
 
-    fn update(
-        &self,
-        store: &StoreClient,
-        rows: &mut BTreeMap<String, (u64, Option<Arc<T>>)>,
-    ) -> Result<(), StoreError> {
-        let entry = |record: Record| {
+    fn updated(&self, store: &StoreClient, earlier: Copy<T>, fingerprint: Fingerprint) -> Result<Copy<T>, StoreError> {
+        // A row that is newer than the fingerprint could be deleted without changing it.
+        let store = store.clone().at(fingerprint.revision());
+        // The revision goes back when an external store is restored.
+        let Copy { fingerprint: known, mut rows } =
+            if earlier.fingerprint.revision() <= fingerprint.revision() { earlier } else { Copy::empty() };
+        for record in store.scan(self.prefix).newer_than(known.revision()) {
+            let record = record?;
             let kept = (self.keep)(&record)?.map(Arc::new);
-            Ok::<_, StoreError>((record.key, (record.revision, kept)))
-        };
-        let mut revisions = BTreeMap::new();
-        if !rows.is_empty() {
-            for record in store.scan(self.prefix).keys_only() {
-                let record = record?;
-                revisions.insert(record.key, record.revision);
+            rows.insert(record.key, (record.revision, kept));
+        }
+        if rows.len() as u64 != fingerprint.keys() {
+            let keys = Vec::from_iter(rows.keys().map(String::as_str));
+            for key in Vec::from_iter(store.deleted_among(self.prefix, &keys)?.into_iter().map(str::to_owned)) {
+                rows.remove(&key);
             }
         }
-        rows.retain(|key, (revision, _)| revisions.get(key) == Some(revision));
-        if rows.is_empty() || revisions.len() - rows.len() > SINGLE_READS_MAX {
-            *rows = store.select(self.prefix, |record| entry(record).map(Some))?.0.into_iter().into_map();
-            return Ok(());
-        }
-        for key in revisions.keys() {
-            if !rows.contains_key(key)
-                && let Some(record) = store.get(key)?
-            {
-                let (key, row) = entry(record)?;
-                rows.insert(key, row);
-            }
-        }
-        Ok(())
+        Ok(Copy { fingerprint, rows })
     }
 
     /// The revision of the newest row at the last [`Kept::get`].
