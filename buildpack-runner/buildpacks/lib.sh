@@ -64,17 +64,18 @@ keep_tree() {
     cp -a "$1" "$new"
     find "$2" -mindepth 1 -maxdepth 1 ! -name .new -exec rm -rf {} +
     mv "$new" "$2/$3"
+    printf '%s\0' "$2/$3" "$(realpath "$1")" >>"$pack/trees"
 }
 
 # Each entry of a tree, after the facts by which a change shows.
 listing() { find "$1" -mindepth 1 -type d -printf 'd\t%P\0' -o -type l -printf 'l %s %l\t%P\0' -o -printf '%m %s %Ts\t%P\0' | LC_ALL=C sort -z; }
 
-# Print a folder that lists the entries to remove from TREE (`extra`) and to copy into it (`missing`). TREE is as the running slug
-# has it, so the lists hold for as long as that slug's dependencies have the same digest.
-# differences KEPT TREE
+# Print a folder that lists the entries to remove from TREE (`extra`) and to copy into it (`missing`). TREE is as the slug in the
+# folder SLUG has it, so the lists hold for every slug whose dependencies have the same digest.
+# differences KEPT TREE SLUG
 differences() {
     local all=${1%/*}/.differences lists new
-    lists=$all/$( (echo "$1 $2"; cat /build/previous/.slipway/dependencies 2>/dev/null || echo "$EPOCHREALTIME") | digest)
+    lists=$all/$( (echo "$1 $2"; cat "$3/.slipway/dependencies" 2>/dev/null || echo "$EPOCHREALTIME") | digest)
     if [ -d "$lists" ]; then
         # The slug needs each file's size and time, and the first look at a layer's files is slow.
         find "$2" -size 0 </dev/null >/dev/null 2>&1 &
@@ -93,6 +94,14 @@ differences() {
     echo "$lists"
 }
 
+# After a build whose dependencies are new: spare the next one the comparison, which takes longer on the files of a layer.
+note_differences() {
+    local kept tree
+    while IFS= read -rd '' kept && IFS= read -rd '' tree; do
+        if [[ $tree = /app/* && -d $tree && -d $kept ]]; then differences "$kept" "$tree" /app >/dev/null; fi
+    done <"$pack/trees"
+}
+
 # Make TREE, which is below /app, equal to one that keep_tree has kept. If the running slug has a tree from the same one, that
 # is moved into place, and only the entries that its build changed or removed are copied.
 # restore_tree KEPT TREE
@@ -102,9 +111,10 @@ restore_tree() {
     previous=/build/previous${tree#/app}
     [ -f "$1/.slipway-tree" ] || basename "$1" >"$1/.slipway-tree"
     mkdir -p "$tree"
+    printf '%s\0' "$1" "$tree" >>"$pack/trees"
     if cmp -s "$1/.slipway-tree" "$previous/.slipway-tree" && [ ! -L "$previous" ] && rmdir "$tree" 2>/dev/null; then
         mv -T "$previous" "$tree"
-        lists=$(set -e && differences "$1" "$tree")
+        lists=$(set -e && differences "$1" "$tree" /build/previous)
         (cd "$tree" && xargs -0r rm -rf -- <"$lists/extra")
         [ ! -s "$lists/missing" ] || tar -C "$1" --null --no-recursion -T "$lists/missing" -cf - | tar -C "$tree" -xpf -
     else

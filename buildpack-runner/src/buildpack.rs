@@ -257,6 +257,14 @@ impl Buildpack {
         Ok(())
     }
 
+    /// Compare the new slug's installed packages with the cache, for the next build. After a failure, that build does it.
+    pub(crate) fn note_differences(&self, around: &Surroundings<'_>) {
+        if self.first_party.is_some() && self.dir.join("trees").is_file() {
+            let mut command = around.command(&self.dir, "/bin/bash", &[]);
+            let _ = around.ask(command.args(["-euo", "pipefail", "-c", ". ./lib.sh; note_differences"]));
+        }
+    }
+
     /// The cause of its failure, if it is ours and has written one.
     fn cause(&self) -> Option<String> {
         let text = crate::app_files::read(&self.dir, "cause").ok()?.filter(|_| self.first_party.is_some())?;

@@ -134,6 +134,9 @@ fn build(input: &mut dyn BufRead, output: &mut Output<'_>) -> Result<Done, Failu
     output.detail(&format!("{} in {slug_files} files", format_size(slug_bytes)));
     let layers = slug.layers(top, &around.workspace.dir).map_err(at("read", top))?;
     let dependencies = if let [(layer, _), _] = layers.as_slice() { layer.content.as_str() } else { "" };
+    if !dependencies.is_empty() && !request.known_layers.iter().any(|known| known == dependencies) {
+        buildpacks.iter().for_each(|buildpack| buildpack.note_differences(&around));
+    }
     let is_new = |mark: &String| request.cache_mark.as_ref().is_some_and(|saved| saved != mark);
     let (phases, total_millis) = output.phases();
     let built = Built {
