@@ -32,7 +32,7 @@ pub(crate) fn unpack(pack: Pack, into: &Path) -> io::Result<()> {
         Pack::Go => pack!("go"),
         Pack::Rust => pack!("rust"),
         Pack::Ruby => pack!("ruby", "databases.sh"),
-        Pack::Java => pack!("java", "Trust.java"),
+        Pack::Java => pack!("java", "Trust.java", "Preload.java"),
         Pack::Php => pack!("php", "serve", "laravel.sh", "databases.php"),
         Pack::Nodejs => pack!("nodejs", "version.js", "prune.js", "preload.js"),
         Pack::Deno => pack!("deno"),

@@ -63,3 +63,29 @@ fn root_bootsnap_compiles_the_gems_into_the_directory_that_the_app_reads() {
     let built = bench.build(app(&files).path(), &request(&[]));
     assert_eq!(bench.command(&built, &["cat $BOOTSNAP_CACHE_DIR/asked"]).0, "precompile --gemfile");
 }
+
+#[test]
+fn root_java_starts_from_archived_classes_unless_it_has_options_of_its_own() {
+    if !testkit::root::granted("root_java_starts_from_archived_classes_unless_it_has_options_of_its_own") {
+        return;
+    }
+    let parts = String::from_iter((0..400).map(|number| format!("static class Part{number} {{}}")));
+    let source = format!(
+        r#"class App {{ {parts} static {{ new java.io.File("/app/started").mkdir(); }} public static void main(String[] args) {{}} }}"#
+    );
+    let files = [
+        ("build.gradle", ""),
+        ("gradlew", "javac App.java && mkdir -p build/libs && jar cfe build/libs/app.jar App *.class"),
+        ("App.java", &source),
+    ];
+    let bench = Bench::new();
+    let built = bench.build(app(&files).path(), &request(&[]));
+    for (variables, origin) in [("", "shared objects file"), ("JAVA_OPTS=-Xshare:auto", "file:/app/build")] {
+        let line = format!(
+            "test ! -e started && export SLIPWAY_PROCESS_TYPE=web {variables} && . .profile.d/*java.sh && \
+             java -Xlog:class+load -jar build/libs/app.jar | grep ' App source'"
+        );
+        let (said, _) = bench.command(&built, &[&line]);
+        assert!(said.contains(&format!("App source: {origin}")), "{said}\n{}", built.told);
+    }
+}

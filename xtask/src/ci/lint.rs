@@ -38,6 +38,11 @@ pub(super) fn peers() -> Result<()> {
     let peer = |name: &str| [format!("testbed/bench/router/differential/{name}")];
     lint("go", &["vet"], &peer("peer.go"))?;
     lint("javac", &["-Xlint:all", "-Werror", "-d", "target/javac"], &peer("Peer.java"))?;
+    lint(
+        "javac",
+        &["-Xlint:all", "-Werror", "-d", "target/javac"],
+        &["buildpack-runner/buildpacks/java/Preload.java".to_owned()],
+    )?;
     lint("php", &["-l"], &peer("peer.php"))
 }
 
