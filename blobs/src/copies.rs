@@ -160,7 +160,7 @@ impl Copies {
     /// Keep every blob on its replicas until `shutdown`.
     pub(crate) fn maintain(&self, store: &Store, shutdown: &Shutdown) {
         let mut counted: Option<(Vec<HostId>, stdx::Instant)> = None;
-        while !shutdown.wait_for(HOST_CHECK_INTERVAL) {
+        while !shutdown.wait_for(os::clock::until_turn(HOST_CHECK_INTERVAL)) {
             let hosts: Vec<HostId> = services_at(&self.run_dir, SERVICE).into_iter().map(|(host, _)| host).collect();
             let now = os::clock::now();
             if self.is_short.swap(false, Ordering::SeqCst) {

@@ -63,7 +63,7 @@ impl Unrepaired {
     pub(crate) fn repair(&self, store: &Store, copies: Option<&Copies>, shutdown: &Shutdown) {
         let mut again_at = os::clock::now();
         let mut left = Vec::new();
-        while !shutdown.wait_for(REPAIR_CHECK_INTERVAL) {
+        while !shutdown.wait_for(os::clock::until_turn(REPAIR_CHECK_INTERVAL)) {
             let damaged = store.damaged();
             if damaged == left && os::clock::now() < again_at {
                 continue;

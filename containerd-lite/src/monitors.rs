@@ -150,7 +150,7 @@ impl State {
             }
             if os::clock::now() >= look_at {
                 let period = self.look();
-                look_at = os::clock::now().after(period);
+                look_at = os::clock::now().after(os::clock::until_turn(period));
             }
         }
     }

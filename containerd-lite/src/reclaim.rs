@@ -44,7 +44,7 @@ pub(crate) fn start(agent: &Agent) -> io::Result<()> {
     let body = move || {
         let tools = &agent.shared.tools;
         let mut period = MONITOR_PERIOD;
-        while !agent.shared.options.shutdown.wait_for(period) {
+        while !agent.shared.options.shutdown.wait_for(os::clock::until_turn(period)) {
             let is_exhausted = loop {
                 if !is_short(&agent) {
                     break false;

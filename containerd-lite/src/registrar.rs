@@ -75,7 +75,8 @@ impl State {
     fn run(mut self, inbox: &Receiver<Order>) {
         let mut pause = OBSERVERS_PAUSE;
         while !self.shutdown.asked() {
-            match inbox.recv_timeout(if self.waits.is_empty() { SHUTDOWN_CHECK } else { pause }) {
+            match inbox.recv_timeout(if self.waits.is_empty() { os::clock::until_turn(SHUTDOWN_CHECK) } else { pause })
+            {
                 Ok(order) => {
                     pause = OBSERVERS_PAUSE;
                     self.execute(&order);

@@ -65,7 +65,11 @@ fn run(shared: &Shared, store: &StoreClient, host: &HostId, shutdown: &Shutdown)
         let batch = {
             let mut waiting = shared.waiting();
             while waiting.is_empty() && !shutdown.asked() {
-                waiting = shared.more.wait_timeout(waiting, SHUTDOWN_CHECK).unwrap_or_else(PoisonError::into_inner).0;
+                waiting = shared
+                    .more
+                    .wait_timeout(waiting, os::clock::until_turn(SHUTDOWN_CHECK))
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .0;
             }
             std::mem::take(&mut *waiting)
         };

@@ -23,8 +23,9 @@ mod sender;
 
 pub(crate) use sender::{Demand, Sender};
 
-/// Interval between comparisons of this host with the records.
+/// Interval between comparisons of this host with the records, and the same while there is no standby and nothing is left of one.
 const RECONCILE_EVERY: Duration = Duration::from_secs(1);
+const UNUSED_EVERY: Duration = Duration::from_secs(30);
 
 /// Interval between attempts to send snapshots to a volume's new host.
 const RETURN_EVERY: Duration = Duration::from_secs(5);
@@ -108,10 +109,11 @@ pub(crate) fn start(agent: &Agent) -> io::Result<()> {
         let mut rows = None;
         let mut helpers: [Option<std::thread::JoinHandle<()>>; 2] = [None, None];
         let mut logged = None;
+        let mut is_unused = false;
         while !agent.shared.options.shutdown.asked() {
             // Held for one pass. A volume that cannot be given back yet must not hold up every later change.
             let mut pending = store_client::Pending::default();
-            match inbox.recv_timeout(RECONCILE_EVERY) {
+            match inbox.recv_timeout(os::clock::until_turn(if is_unused { UNUSED_EVERY } else { RECONCILE_EVERY })) {
                 Ok(first) => {
                     for (event, its_pending) in std::iter::once(first).chain(inbox.try_iter()) {
                         event.apply(rows.get_or_insert_default());
@@ -136,6 +138,7 @@ pub(crate) fn start(agent: &Agent) -> io::Result<()> {
             if let Some(error) = error.as_ref().filter(|_| error != logged) {
                 log::warn!(error:% = error; "standbys not reconciled; retrying");
             }
+            is_unused = records.is_empty() && error.is_none() && needed == [false; 2];
             logged = error;
         }
         agent.shared.standbys.senders().iter().for_each(|sender| sender.end());

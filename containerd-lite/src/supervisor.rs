@@ -180,8 +180,9 @@ fn keep(dir: &JobDir, is_kept: &AtomicBool) {
     }
 }
 
-/// Maximum wait for a message, since shutdown is requested without one.
+/// Maximum wait for a message, since shutdown is requested without one, and the same while no job is changing.
 const INBOX_WAIT: Duration = Duration::from_millis(250);
+const REST_WAIT: Duration = Duration::from_secs(5);
 
 impl Supervisor {
     pub(crate) fn new(parts: Parts) -> Supervisor {
@@ -210,14 +211,22 @@ impl Supervisor {
         while !self.parts.shutdown.asked() {
             let now = os::clock::now();
             let due = self.entries.values().filter_map(|entry| entry.job.deadline()).min();
-            let wait = due.map_or(INBOX_WAIT, |due| due.since(now)).min(INBOX_WAIT);
-            match inbox.recv_timeout(wait) {
+            let longest = self.longest_wait();
+            match inbox.recv_timeout(due.map_or(longest, |due| due.since(now)).min(longest)) {
+                Err(RecvTimeoutError::Timeout) if self.parts.shutdown.asked() => return,
                 Ok(message) => self.take(message),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             self.tick();
         }
+    }
+
+    fn longest_wait(&self) -> Duration {
+        let is_at_rest = matches!(self.rest, Rest::Done)
+            && self.suspension.is_none()
+            && !self.entries.values().any(|entry| entry.job.is_checked());
+        if is_at_rest { os::clock::until_turn(REST_WAIT) } else { INBOX_WAIT }
     }
 
     fn take(&mut self, message: Message) {

@@ -74,7 +74,7 @@ pub(crate) fn run(config: &Config, agent: &Agent, activity: &Activity, shutdown:
             let is_updated = || stack_generation(&store).is_ok_and(|now| now != observed.generation);
             let limit = |needed| growing_memory_bytes(needed, host_memory_bytes());
             let is_outgrown = || needed_bytes(&store).is_ok_and(|now| limit(now) > limit(observed.needed_bytes));
-            while !shutdown.wait_for(STACK_POLL) && !is_updated() && !is_outgrown() {
+            while !shutdown.wait_for(os::clock::until_turn(STACK_POLL)) && !is_updated() && !is_outgrown() {
                 is_settled = is_settled || dashboard::install(config, &store);
             }
             if is_outgrown() {

@@ -32,7 +32,7 @@ pub(crate) fn follow(config: &Config, agent: &Agent, store: &StoreClient, shutdo
     os::thread::spawn("damage", move || {
         let mut known = BTreeSet::new();
         let mut search_at = os::clock::now();
-        while !shutdown.wait_for(CHECK_INTERVAL) {
+        while !shutdown.wait_for(os::clock::until_turn(CHECK_INTERVAL)) {
             let sockets = api::paths::sockets_here(&run_dir, blobs::SERVICE);
             let Some(status) = sockets.iter().find_map(|socket| BlobClient::socket(socket).status().ok()) else {
                 continue;

@@ -19,7 +19,7 @@ pub fn trim_heap(shutdown: &Shutdown) -> Result<()> {
     let shutdown = shutdown.clone();
     let trim = move || {
         let mut trimmed_at = Duration::ZERO;
-        while !shutdown.wait_for(TRIM_INTERVAL) {
+        while !shutdown.wait_for(os::clock::until_turn(TRIM_INTERVAL)) {
             if os::clock::process_cpu() >= trimmed_at + WORK_MIN {
                 runtime::give_heap_back();
                 trimmed_at = os::clock::process_cpu();

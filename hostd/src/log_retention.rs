@@ -52,7 +52,7 @@ pub(crate) fn follow(config: &Config, store: &StoreClient, shutdown: &Shutdown) 
         let mut passed_at = os::clock::now();
         let mut took = Duration::ZERO;
         loop {
-            let is_changed = match changes.recv_timeout(CHECK_INTERVAL) {
+            let is_changed = match changes.recv_timeout(os::clock::until_turn(CHECK_INTERVAL)) {
                 Ok((new, _pending)) => {
                     retention = Some(new);
                     save(&logs, &new);

@@ -51,7 +51,7 @@ impl Metrics {
         let shutdown = shutdown.clone();
         os::thread::spawn("metrics", move || {
             sampler.sample();
-            while !shutdown.wait_for(SAMPLE_INTERVAL) {
+            while !shutdown.wait_for(os::clock::until_turn(SAMPLE_INTERVAL)) {
                 sampler.sample();
             }
         })?;

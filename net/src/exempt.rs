@@ -148,7 +148,7 @@ impl Worker {
                 log::warn!(error = error.as_str(); "cannot exempt jobs in the host's firewall");
             }
             let wait = match failures {
-                0 => interval,
+                0 => os::clock::until_turn(interval),
                 1 => TICK,
                 2..=TOOL_TRIES_QUICK => RETRY_INTERVAL,
                 _ => TOOL_RETRY_INTERVAL,

@@ -349,7 +349,7 @@ impl Reporter {
             }
             let (now, waiting) = (os::clock::now(), self.engine.waits());
             if now >= loads_at || waiting != waits {
-                (loads_at, waits) = (now.after(LOADS_GAP), waiting);
+                (loads_at, waits) = (now.after(os::clock::until_turn(LOADS_GAP)), waiting);
                 self.engine.mend();
                 if !self.report_loads(&quick, now, lease) {
                     // Waiting requests must not be delayed by a full interval.

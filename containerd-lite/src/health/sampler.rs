@@ -14,7 +14,7 @@ pub(crate) fn start(agent: &Agent) -> io::Result<()> {
     let health = agent.shared.tools.health.clone();
     let shutdown = agent.shared.options.shutdown.clone();
     os::thread::spawn("self-test", move || {
-        while !shutdown.wait_for(SELF_TEST_AGAIN) {
+        while !shutdown.wait_for(os::clock::until_turn(SELF_TEST_AGAIN)) {
             let failed = health.state().failed_tests();
             failed.into_iter().for_each(|test| health.check(test));
         }
@@ -22,7 +22,7 @@ pub(crate) fn start(agent: &Agent) -> io::Result<()> {
     let agent = agent.clone();
     let body = move || {
         let health = &agent.shared.tools.health;
-        while !agent.shared.options.shutdown.wait_for(HEALTH_PERIOD) {
+        while !agent.shared.options.shutdown.wait_for(os::clock::until_turn(HEALTH_PERIOD)) {
             health.sample_disk();
             health.publish();
             if let Some(memory) = sample_memory(&agent) {

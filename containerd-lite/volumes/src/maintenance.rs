@@ -48,7 +48,7 @@ impl Maintenance {
                 if let Err(error) = upgrade.advance(&self.volumes, &self.store, &self.host) {
                     log::warn!(error:% = error; "records of volumes not upgraded; retrying");
                 }
-                match inbox.recv_timeout(VOLUME_CHECK_PERIOD) {
+                match inbox.recv_timeout(os::clock::until_turn(VOLUME_CHECK_PERIOD)) {
                     Ok(event) => {
                         std::iter::once(event).chain(inbox.try_iter()).for_each(|event| _ = event.apply(&mut rows))
                     }

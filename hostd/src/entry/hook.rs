@@ -33,7 +33,7 @@ pub(super) fn start(config: &Config, agent: &Agent, store: &StoreClient, shutdow
     let (config, agent, store, shutdown) = (config.clone(), agent.clone(), store.clone(), shutdown.clone());
     os::thread::spawn("address-hook", move || {
         while !path(&config).exists() {
-            if shutdown.wait_for(super::IDLE_INTERVAL) {
+            if shutdown.wait_for(os::clock::until_turn(super::IDLE_INTERVAL)) {
                 return;
             }
         }

@@ -96,7 +96,7 @@ impl Keeper {
         let mut pace = Duration::ZERO;
         // The keys that this host had when no step was left.
         let mut settled = None;
-        while !shutdown.wait_for(pace) {
+        while !shutdown.wait_for(os::clock::until_turn(pace)) {
             if !changed.take() && settled.is_some() && settled == self.ring().ok().as_ref().map(key_ids) {
                 continue;
             }

@@ -96,7 +96,7 @@ fn withdraw(config: &Config, store: &StoreClient) {
 pub(crate) fn watch(config: &Config, members: &Members, store: &StoreClient, agent: &Agent, shutdown: &Shutdown) {
     let own = config.host.as_str();
     let mut read_at = os::clock::now();
-    while !shutdown.wait_for(CHECK_INTERVAL) {
+    while !shutdown.wait_for(os::clock::until_turn(CHECK_INTERVAL)) {
         if os::clock::now() < read_at && members.lists(&config.host) {
             continue;
         }

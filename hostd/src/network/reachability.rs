@@ -36,7 +36,7 @@ const MOVED: &str = "address";
 pub(crate) fn watch(config: &Config, members: &Members, network: &Network, agent: &Agent, shutdown: &Shutdown) {
     let began_at = config.reached_at().ok();
     let (mut paths, mut isolated_rounds) = (Paths::default(), 0_u32);
-    while !shutdown.wait_for(PROBE_INTERVAL) {
+    while !shutdown.wait_for(os::clock::until_turn(PROBE_INTERVAL)) {
         let now_at = config.reached_at().ok();
         agent.set_condition(MOVED, (now_at != began_at).then(|| moved(began_at, now_at)));
         let port = network.traffic_port().ok().flatten().unwrap_or_default();

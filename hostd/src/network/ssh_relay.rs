@@ -42,7 +42,7 @@ pub(crate) fn relay(config: &Config, view: &View, shutdown: &Shutdown) -> Result
     os::thread::spawn("pushes", move || {
         let (mut relay, mut revision): (Option<Relay>, _) = (None, 0);
         while !shutdown.asked() {
-            if view.wait(revision + 1, POLL) {
+            if view.wait(revision + 1, os::clock::until_turn(POLL)) {
                 revision = view.revision();
             }
             let to = view.with(|registry| elsewhere(registry, &receiver, &own));

@@ -94,7 +94,7 @@ impl States {
         let shutdown = shutdown.clone();
         os::thread::spawn("sink-states", move || {
             let mut published = BTreeMap::new();
-            while !shutdown.wait_for(INTERVAL) {
+            while !shutdown.wait_for(os::clock::until_turn(INTERVAL)) {
                 if let Err(error) = own.publish(&host, &store, &mut published) {
                     log::debug!(error:% = os::text::chain(&error); "cannot publish the state of sinks; retrying");
                 }

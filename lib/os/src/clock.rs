@@ -9,10 +9,34 @@ use stdx::Instant;
 
 static START: OnceLock<std::time::Instant> = OnceLock::new();
 
-/// The monotonic clock, counted from the first call in this process.
+/// The step to which periods of less than a second are aligned: the interval of the store's heartbeats.
+const SHORT_STEP: Duration = Duration::from_millis(200);
+
+/// The monotonic clock, counted from the wall clock's last whole second before the first call in this process. So the whole seconds
+/// of all processes coincide.
 pub fn now() -> Instant {
-    let start = START.get_or_init(std::time::Instant::now);
+    let start = START.get_or_init(|| {
+        let past_second = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.subsec_nanos());
+        let now = std::time::Instant::now();
+        now.checked_sub(Duration::from_nanos(past_second.into())).unwrap_or(now)
+    });
     Instant::START.after(start.elapsed())
+}
+
+/// The wait until the next turn of a loop that runs at rest. It is at most `period`, and ends together with those of other loops: a
+/// thread that wakes an idle processor takes four times the CPU time of one that follows another.
+#[must_use]
+pub fn until_turn(period: Duration) -> Duration {
+    aligned(now(), period)
+}
+
+fn aligned(now: Instant, period: Duration) -> Duration {
+    let step = if period.subsec_nanos() == 0 { Duration::from_secs(1) } else { SHORT_STEP };
+    if period < step {
+        return period;
+    }
+    let excess = u128::from(now.after(period).nanos()) % step.as_nanos();
+    period.saturating_sub(Duration::from_nanos_u128(excess))
 }
 
 /// The CPU time that this thread has used.
@@ -106,5 +130,18 @@ impl fmt::Display for WallTime {
     /// RFC 3339 in UTC with milliseconds.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", humantime::format_rfc3339_millis(self.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn turns_keep_their_period_and_end_on_common_steps() {
+        let wait =
+            |now_ms, period_ms| aligned(Instant::from_millis(now_ms), Duration::from_millis(period_ms)).as_millis();
+        assert_eq!([wait(7_003, 1_000), wait(7_003, 10_000), wait(7_999, 2_000)], [997, 9_997, 1_001]);
+        assert_eq!([wait(7_003, 800), wait(7_203, 750), wait(7_003, 100), wait(7_003, 0)], [797, 597, 100, 0]);
     }
 }

@@ -375,7 +375,7 @@ impl<S: Send + Sync + 'static> Service<S> {
     fn reauthorize(&self, shutdown: &Shutdown) {
         let Some(open_calls) = &self.open_calls else { return };
         // Open calls may outlast the shutdown by a long time.
-        while !shutdown.wait_for(open_calls::CHECK_INTERVAL) || !open_calls.is_empty() {
+        while !shutdown.wait_for(os::clock::until_turn(open_calls::CHECK_INTERVAL)) || !open_calls.is_empty() {
             if shutdown.asked() {
                 os::clock::pause(open_calls::CHECK_INTERVAL);
             }

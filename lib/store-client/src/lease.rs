@@ -104,18 +104,19 @@ impl LeaseKeeper {
         shutdown: &Shutdown,
         renewed: &dyn Fn(LeaseId) -> Result<(), StoreError>,
     ) {
-        let mut wait = ttl / 4;
+        let turn = || os::clock::until_turn(ttl / 4);
+        let mut wait = turn();
         let mut needs_keys = false;
         while !shutdown.wait_for(wait) {
             match store.lease_keepalive(self.id()) {
-                Ok(true) => wait = ttl / 4,
+                Ok(true) => wait = turn(),
                 Ok(false) => {
                     if let Ok(lease) = store.lease_grant(ttl) {
                         log::warn!("the lease expired; granted a new one");
                         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = lease;
                         self.replaced.notify_all();
                         needs_keys = true;
-                        wait = ttl / 4;
+                        wait = turn();
                     }
                 }
                 Err(error) => {

@@ -141,6 +141,12 @@ impl Leader {
     }
 }
 
+/// The last multiple of `heartbeat` up to a time. Other timers of the process end at those too, which saves wakeups.
+fn on_beat(at: Instant, heartbeat: Duration) -> Instant {
+    let step = u64::try_from(heartbeat.as_nanos()).unwrap_or(u64::MAX).max(1);
+    Instant::from_nanos(at.nanos() - at.nanos() % step)
+}
+
 impl Raft {
     /// Append one entry. The next flush sends it before it is written, so that all members' disks work in parallel.
     pub(super) fn append_own(&mut self, now: Instant, payload: Payload, effects: &mut Vec<Effect>) {
@@ -243,7 +249,7 @@ impl Raft {
         let term = self.hard.term;
         let Role::Leader(leader) = &mut self.role else { return };
         leader.round += 1;
-        leader.heartbeat_due = now.after(leader.heartbeat);
+        leader.heartbeat_due = on_beat(now.after(leader.heartbeat), leader.heartbeat);
         let is_for_all = now >= leader.learners_due;
         if is_for_all {
             leader.learners_due =
@@ -495,7 +501,7 @@ impl Raft {
             leader.transfer = None;
         }
         if now >= leader.check_due {
-            leader.check_due = now.after(election);
+            leader.check_due = on_beat(now.after(election), leader.heartbeat);
             leader.level = (leader.level.1, self.commit.max(leader.first_index));
             // The latest time by which a majority, including this member, had responded.
             let heard = reached(&membership, |id| {
