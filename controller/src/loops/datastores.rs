@@ -12,7 +12,7 @@ use types::datastore::View;
 use types::host::HostState;
 use types::{ApiError, HostId};
 
-use super::periodic::Periodic;
+use super::periodic::{Periodic, Subject};
 use crate::changes::datastores::slots;
 use crate::operations::datastore_restore;
 use crate::records::state::Controller;
@@ -27,6 +27,10 @@ pub(super) fn periodic() -> Periodic {
         interval: LOOK,
         work: "replace the members of datastores",
         pass: Box::new(move |controller, _| look(controller, &mut away)),
+        subject: Some(Subject {
+            prefix: api::datastore::WANTED.prefix(),
+            has_work: |store| Ok(api::datastore::WANTED.count(store, &[])? > 0),
+        }),
     }
 }
 

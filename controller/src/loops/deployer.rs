@@ -46,6 +46,9 @@ const AGAIN: Duration = Duration::from_millis(200);
 /// How long the thread waits at most before it looks whether it is to end.
 const LOOK: Duration = Duration::from_millis(500);
 
+/// The same while there is nothing to deploy, scale or watch.
+const IDLE_LOOK: Duration = Duration::from_secs(2);
+
 enum Message {
     Cell(WatchEvent<mirror::CellRow>),
     Discovery(WatchEvent),
@@ -168,6 +171,11 @@ impl Deployer {
     fn wait(&self) -> Duration {
         let now = os::clock::now();
         let deadlines = self.running.values().filter_map(Running::deadline);
+        let has_rows =
+            !(self.active.is_empty() && self.queued.is_empty() && self.scales.is_empty() && self.waiting.is_empty());
+        if !has_rows && self.watches.apps().next().is_none() {
+            return os::clock::until_turn(IDLE_LOOK);
+        }
         let next = deadlines.min().map_or(LOOK, |at| at.since(now));
         next.clamp(Duration::from_millis(1), LOOK)
     }

@@ -14,7 +14,7 @@ use types::compose::META_PROJECT;
 use types::host::HostState;
 use types::{ApiError, AppId, HostId, VolumeName};
 
-use super::periodic::{Periodic, Trigger};
+use super::periodic::{Periodic, Subject, Trigger};
 use crate::changes::volume_moves;
 use crate::records::change::By;
 use crate::records::jobs::template;
@@ -50,6 +50,10 @@ pub(super) fn periodic() -> Periodic {
         interval: CHECK_INTERVAL,
         work: "move volumes from draining hosts",
         pass: Box::new(pass),
+        subject: Some(Subject {
+            prefix: HOSTS.prefix(),
+            has_work: |store| Ok(HOSTS.list(store, &[])?.0.iter().any(|row| row.value.state == HostState::Draining)),
+        }),
     }
 }
 

@@ -62,6 +62,7 @@ pub(super) fn periodic(every: Duration) -> Periodic {
         interval: every / TRIMS_PER_SWEEP,
         work: "collect garbage",
         pass: Box::new(pass),
+        subject: None,
     }
 }
 

@@ -46,7 +46,13 @@ pub(super) fn periodic() -> Periodic {
         }
         authors::trace(controller)
     };
-    Periodic { first: Duration::ZERO, interval: CHECK_EVERY, work: "convert stored rows", pass: Box::new(pass) }
+    Periodic {
+        first: Duration::ZERO,
+        interval: CHECK_EVERY,
+        work: "convert stored rows",
+        pass: Box::new(pass),
+        subject: None,
+    }
 }
 
 /// Record that this controller reads today's format.

@@ -7,10 +7,14 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use store_client::{Changed, StoreClient};
 use types::ApiError;
 
 use super::failures::Failures;
 use crate::records::state::Controller;
+
+/// Interval between the passes of a loop that has no work.
+pub(super) const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// A periodic loop of the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -49,6 +53,37 @@ pub(super) struct Periodic {
     /// The work in words, which follow "cannot" when a pass fails.
     pub(super) work: &'static str,
     pub(super) pass: Pass,
+    pub(super) subject: Option<Subject>,
+}
+
+/// The rows that give a loop its work. Without work, it waits for a change of them.
+#[derive(Clone, Copy)]
+pub(super) struct Subject {
+    pub(super) prefix: &'static str,
+    pub(super) has_work: fn(&StoreClient) -> Result<bool, ApiError>,
+}
+
+/// Follows a [`Subject`].
+struct Idleness {
+    subject: Subject,
+    changed: Changed,
+    /// `None` after a change.
+    has_work: Option<bool>,
+}
+
+impl Idleness {
+    fn is_idle(&mut self, store: &StoreClient) -> bool {
+        if self.changed.take() || self.has_work.is_none() {
+            self.has_work = (self.subject.has_work)(store).ok();
+        }
+        self.has_work == Some(false)
+    }
+
+    fn wait(&mut self) {
+        if self.changed.wait(IDLE_INTERVAL) {
+            self.has_work = None;
+        }
+    }
 }
 
 /// A loop in one term. The lock keeps its passes from overlapping.
@@ -84,15 +119,25 @@ impl Loops {
 
     /// Start a loop on a thread of its own, until the term ends.
     pub(super) fn start(&self, controller: &Arc<Controller>, which: Loop, periodic: Periodic) -> std::io::Result<()> {
-        let Periodic { first, interval, work, pass } = periodic;
+        let Periodic { first, interval, work, pass, subject } = periodic;
+        let follow = |subject: Subject| {
+            let changed = controller.store.changed(&[subject.prefix], &controller.shutdown);
+            changed.map(|changed| Idleness { subject, changed, has_work: None })
+        };
+        let mut idleness = subject.map(follow).transpose()?;
         let running =
             Arc::new(Running { controller: Arc::clone(controller), pass: Mutex::new((pass, Failures::new(work))) });
         self.running.lock().unwrap_or_else(PoisonError::into_inner).insert(which, Arc::downgrade(&running));
         os::thread::spawn(&format!("{which:?}").to_lowercase(), move || {
-            let mut delay = first;
-            while !running.controller.shutdown.wait_for(delay) {
-                let _ = running.pass(Trigger::Timer);
-                delay = interval;
+            let Controller { store, shutdown, .. } = &*running.controller;
+            shutdown.wait_for(first);
+            while !shutdown.asked() {
+                let is_idle = idleness.as_mut().is_some_and(|idleness| idleness.is_idle(store));
+                let has_passed = running.pass(Trigger::Timer).is_ok();
+                shutdown.wait_for(os::clock::until_turn(interval));
+                if let Some(idleness) = idleness.as_mut().filter(|_| is_idle && has_passed) {
+                    idleness.wait();
+                }
             }
         })?;
         Ok(())

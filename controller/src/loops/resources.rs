@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::objects::PROVIDERS;
 use types::ApiError;
 
-use super::periodic::Periodic;
+use super::periodic::{Periodic, Subject};
 use crate::changes::resources::provider;
 use crate::records::change::By;
 use crate::records::resources::{self, operation};
@@ -20,6 +20,10 @@ pub(super) fn periodic() -> Periodic {
         interval: COLLECT_EVERY,
         work: "remove the resources of deleted apps",
         pass: Box::new(|controller, _| collect(controller)),
+        subject: Some(Subject {
+            prefix: api::objects::RESOURCES.prefix(),
+            has_work: |store| Ok(!resources::select(store, |resource| resource.unwanted)?.is_empty()),
+        }),
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn periodic() -> Periodic {
         code.refresh(controller)?;
         look_for_updates(controller, began)
     };
-    Periodic { first: INTERVAL, interval: INTERVAL, work: "look for updates", pass: Box::new(pass) }
+    Periodic { first: INTERVAL, interval: INTERVAL, work: "look for updates", pass: Box::new(pass), subject: None }
 }
 
 fn look_for_updates(controller: &Controller, began: Instant) -> Result<(), ApiError> {

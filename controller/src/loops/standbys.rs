@@ -16,6 +16,7 @@ use types::reservation::Work;
 use types::{ApiError, Fault, HostId, VolumeName};
 
 use super::failures::Failures;
+use super::periodic::IDLE_INTERVAL;
 use crate::changes::{standbys, volume_moves};
 use crate::records::change::{By, Change};
 use crate::records::cluster::hosts;
@@ -52,16 +53,19 @@ fn repeat(
     mut round: impl FnMut(&[Row<Standby>], &mut Since) -> Result<(), ApiError>,
 ) {
     let mut since = Since::default();
-    let mut wait = Duration::ZERO;
     let mut failures = Failures::new(work);
-    while !controller.shutdown.wait_for(wait) {
+    let changed = controller.store.changed(&[STANDBYS.prefix()], &controller.shutdown).ok();
+    while !controller.shutdown.asked() {
         let rows = read(controller);
         let is_idle = rows.as_ref().is_ok_and(Vec::is_empty);
-        wait = if is_idle { TEND_EVERY } else { interval };
         let outcome = rows.and_then(|rows| if is_idle { Ok(()) } else { round(&rows, &mut since) });
         failures.record(&controller.store, &outcome);
         if outcome.is_ok() {
             since.before = std::mem::take(&mut since.now);
+        }
+        match &changed {
+            Some(changed) if is_idle => _ = changed.wait(IDLE_INTERVAL),
+            _ => _ = controller.shutdown.wait_for(os::clock::until_turn(interval)),
         }
     }
 }

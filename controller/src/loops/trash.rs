@@ -6,7 +6,7 @@ use controller_core::trash::{Due, due};
 use types::ApiError;
 use types::trash::TrashState;
 
-use super::periodic::Periodic;
+use super::periodic::{Periodic, Subject};
 use crate::changes::trash::purge;
 use crate::records::change::By;
 use crate::records::cluster::retention;
@@ -22,6 +22,10 @@ pub(super) fn periodic() -> Periodic {
         interval: CHECK_INTERVAL,
         work: "purge the trash",
         pass: Box::new(|controller, _| check(controller)),
+        subject: Some(Subject {
+            prefix: api::objects::TRASH.prefix(),
+            has_work: |store| Ok(api::objects::TRASH.count(store, &[])? > 0),
+        }),
     }
 }
 
