@@ -97,7 +97,7 @@ pub fn run(config: &Config, version: &str) -> Result<()> {
     let listening = agent
         .serve_with(|service| {
             let service = crate::operator::serve(metrics.serve(service), config, &store);
-            let service = crate::health::serve(service, config, &tables);
+            let service = crate::health::serve(service, config, &network, &tables);
             crate::barrier::serve(service, config, &store, &started)
         })
         .context("serve the host's API")?;

@@ -2,27 +2,28 @@
 //!
 //! This runs in the daemon so that it reports a broken controller or scheduler too.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use api::cell::{HOSTS, PRESENCE};
+use api::cell::HOSTS;
 use api::health::{CONDITIONS, EVALUATED, LEADER, TRANSITIONS};
 use api::objects::LATEST;
-use api::overview::CLUSTER_STATUS;
-use api::probes::HostProbes;
+use api::overview::{CLUSTER_STATUS, HostClients};
+use api::probes::NETWORK_CHANGES;
 use containerd_lite::Agent;
 use health::core::tracker::{self, Update};
 use health::{History, Tables};
 use os::signal::Shutdown;
 use rpc_server::Service;
 use stdx::IntoTree as _;
-use store_client::{Election, Repeat, StoreClient, StoreError, Term, Txn};
+use store_client::{Election, Repeat, StoreClient, Term, Txn};
 use types::HostId;
-use types::network::ProbeOutcome;
 
 use crate::config::Config;
 use crate::network::tenant::TenantNetwork;
+
+mod probes;
 
 /// Interval between evaluations, and the pause after one that failed.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(10);
@@ -31,8 +32,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between the records that evaluations take place.
 const RECORD_INTERVAL_MS: u64 = 25_000;
 
-/// Interval between probes of the job network.
-const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// The time for which connections to the hosts are used. A firewall that refuses new ones does not end them.
+const CONNECTIONS_AGE: Duration = Duration::from_mins(2);
 
 /// The time after which another host takes over from one that has died.
 const LEASE_TTL: Duration = Duration::from_secs(8);
@@ -46,14 +47,38 @@ const FAILURES_MAX: u32 = 3;
 /// Conditions that are written in one transaction, with two writes each.
 const UPDATES_PER_TXN: usize = 40;
 
-/// The latest probes; `None` before the first ones.
-type Probes = Arc<Mutex<Option<Vec<HostProbes>>>>;
+/// The hosts' clients, which are replaced after [`CONNECTIONS_AGE`].
+struct RenewedClients {
+    clients: HostClients,
+    since: stdx::Instant,
+}
 
-/// Add the status of the cluster to the host API.
-pub(crate) fn serve(service: Service<Agent>, config: &Config, tables: &Arc<Tables>) -> Service<Agent> {
+impl RenewedClients {
+    fn new(config: &Config) -> RenewedClients {
+        RenewedClients { clients: HostClients::new(&config.run_dir), since: os::clock::now() }
+    }
+
+    fn get(&mut self) -> &HostClients {
+        if os::clock::now().since(self.since) >= CONNECTIONS_AGE {
+            (self.clients, self.since) = (HostClients::new(self.clients.run_dir()), os::clock::now());
+        }
+        &self.clients
+    }
+}
+
+/// Add the status of the cluster, and the changes that call for probes, to the host API.
+pub(crate) fn serve(
+    service: Service<Agent>,
+    config: &Config,
+    network: &net::Network,
+    tables: &Arc<Tables>,
+) -> Service<Agent> {
+    let network = network.clone();
     let run_dir = config.run_dir.clone();
     let tables = Arc::clone(tables);
-    service.on(&CLUSTER_STATUS, move |_, _, known| health::status_with(&run_dir, &tables, known))
+    service
+        .on(&CLUSTER_STATUS, move |_, _, known| health::status_with(&run_dir, &tables, known))
+        .on(&NETWORK_CHANGES, move |_, _, ()| Ok(network.foreign_changes().ok().flatten()))
 }
 
 /// Competes for the lease, and works while it holds it, until `shutdown`.
@@ -88,12 +113,13 @@ fn lead(config: &Config, network: &TenantNetwork, unfenced: &StoreClient, tables
     log::info!("this host evaluates the cluster's conditions");
     let (store, end) = (term.store(), term.end());
     let history = History::follow(store, end)?;
-    let probes = start_probes(config, store, end)?;
+    let probes = probes::start(config, store, end)?;
+    let mut clients = RenewedClients::new(config);
     start_alerts(config, network, unfenced, term)?;
     let mut recorded_ms = 0;
     let mut failures = 0;
     loop {
-        let mut seen = match observe(config, store, tables) {
+        let mut seen = match observe(clients.get(), store, tables) {
             Ok(seen) => seen,
             Err(error) if failures == FAILURES_MAX => return Err(error),
             Err(error) => {
@@ -120,16 +146,16 @@ fn lead(config: &Config, network: &TenantNetwork, unfenced: &StoreClient, tables
             EVALUATED.put(store, &[LATEST], &seen.now_ms, None)?;
             recorded_ms = seen.now_ms;
         }
-        if end.wait_for(EVALUATION_INTERVAL) {
+        if end.wait_for(os::clock::until_turn(EVALUATION_INTERVAL)) {
             return Ok(());
         }
     }
 }
 
-fn observe(config: &Config, store: &StoreClient, tables: &Tables) -> Result<health::Observation> {
+fn observe(clients: &HostClients, store: &StoreClient, tables: &Tables) -> Result<health::Observation> {
     let records = store.scan(HOSTS.prefix()).keys_only().collect::<Result<Vec<_>, _>>()?;
     let ids = records.iter().filter_map(|record| HostId::parse(record.key.strip_prefix(HOSTS.prefix())?).ok());
-    let seen = health::observe::<anyhow::Error>(&config.run_dir, store, tables, ids.into_set())?;
+    let seen = health::observe::<anyhow::Error>(clients, store, tables, ids.into_set())?;
     ensure!(seen.objects.is_some(), "the store has no leader");
     Ok(seen)
 }
@@ -168,31 +194,4 @@ fn start_alerts(config: &Config, network: &TenantNetwork, store: &StoreClient, t
         term.end().ask();
     })?;
     Ok(())
-}
-
-/// Probes take seconds when they fail, so they have a thread of their own.
-fn start_probes(config: &Config, store: &StoreClient, end: &Shutdown) -> Result<Probes> {
-    let probes = Probes::default();
-    let latest = Arc::clone(&probes);
-    let run_dir = config.run_dir.clone();
-    let store = store.clone();
-    let end = end.clone();
-    let probe = move || -> Result<Vec<HostProbes>, StoreError> {
-        let hosts: Vec<HostId> = PRESENCE.list(&store, &[])?.0.into_iter().map(|row| row.value.host).collect();
-        Ok(api::probes::run(&run_dir, &hosts, &[]))
-    };
-    let has_failed = |hosts: &[HostProbes]| {
-        hosts.iter().flat_map(|host| &host.probes).any(|probe| probe.outcome == ProbeOutcome::Failed)
-    };
-    os::thread::spawn("health-probes", move || {
-        let mut was_failing = false;
-        while !end.wait_for(PROBE_INTERVAL) {
-            // A daemon that restarts takes its listener with it, so a new failure must happen twice.
-            let found = probe().and_then(|found| if has_failed(&found) && !was_failing { probe() } else { Ok(found) });
-            let Ok(found) = found else { continue };
-            was_failing = has_failed(&found);
-            *latest.lock().unwrap_or_else(PoisonError::into_inner) = Some(found);
-        }
-    })?;
-    Ok(probes)
 }

@@ -7,6 +7,7 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 use netlink_sys::Socket;
 use nix::libc::{NETLINK_NETFILTER, NETLINK_ROUTE};
 
+use crate::core::ruleset::table_name;
 use crate::error::NetError;
 use crate::limits::{EVENTS_PER_TICK_MAX, NFT_REPLY_BYTES};
 use crate::nft::{messages, receive};
@@ -18,6 +19,8 @@ const RTM_NEWLINK: u16 = 16;
 const RTM_NEWNEIGH: u16 = 28;
 const RTM_DELNEIGH: u16 = 29;
 const AF_BRIDGE: u8 = 7;
+const NFT_MSG_NEWGEN: u16 = 15;
+const NFGEN_BYTES: usize = 4;
 
 /// Changes since the last check.
 #[derive(Debug, Default)]
@@ -27,6 +30,13 @@ pub(crate) struct Changes {
     pub(crate) links: BTreeSet<u32>,
     /// Notifications were lost, so any link may have changed.
     pub(crate) all_links: bool,
+}
+
+/// The tables of the ruleset that may have changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Tables {
+    Own,
+    Any,
 }
 
 pub(crate) struct Events {
@@ -58,11 +68,21 @@ impl Events {
         [self.socket.as_fd(), self.ruleset.as_fd()]
     }
 
-    /// Discard the pending notifications about the ruleset. Returns whether there were any, or some were lost.
-    pub(crate) fn drain_ruleset(&mut self) -> bool {
-        let mut has_next =
-            || !receive(&self.ruleset, &mut self.buffer).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
-        (0..EVENTS_PER_TICK_MAX).take_while(|_| has_next()).count() > 0
+    /// Take the pending notifications about the ruleset. The names of our tables begin with `own`.
+    pub(crate) fn drain_ruleset(&mut self, own: &str) -> Option<Tables> {
+        let mut changed = None;
+        for _ in 0..EVENTS_PER_TICK_MAX {
+            let is_foreign = match receive(&self.ruleset, &mut self.buffer) {
+                Ok(datagram) => messages(datagram).any(|message| {
+                    let attributes = message.payload().get(NFGEN_BYTES..).unwrap_or_default();
+                    message.message_type() & 0xff != NFT_MSG_NEWGEN && !table_name(attributes).starts_with(own)
+                }),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(_) => true,
+            };
+            changed = changed.max(Some(if is_foreign { Tables::Any } else { Tables::Own }));
+        }
+        changed
     }
 
     /// Add the pending notifications to `changes`. ARP entries count only on the links `own`: others change all the time.

@@ -340,6 +340,15 @@ impl Network {
         self.call(|reply| Call::Mtu { reply })
     }
 
+    /// A number that changes when another program changes the firewall, the uplink or our links. `None` if such a change could go
+    /// unnoticed, as with iptables-legacy.
+    ///
+    /// # Errors
+    /// After [`Network::teardown`].
+    pub fn foreign_changes(&self) -> Result<Option<u64>, NetError> {
+        self.call(|reply| Call::ForeignChanges { reply })
+    }
+
     /// Remove every veth pair, the bridge and the rules. Later calls return [`NetError::Closed`].
     ///
     /// # Errors

@@ -57,6 +57,7 @@ pub(crate) enum Call {
     Restrict { access: Access, reply: SyncSender<Result<(), NetError>> },
     Inspect { reply: SyncSender<Inspection> },
     Mtu { reply: SyncSender<usize> },
+    ForeignChanges { reply: SyncSender<Option<u64>> },
     Teardown { reply: SyncSender<Result<(), NetError>> },
 }
 
@@ -128,6 +129,8 @@ pub(crate) struct Owner {
     interfaces: Interfaces,
     exemptions: Option<Exemptions>,
     events: Events,
+    /// Counts the changes of other programs. It starts at random, so that a restart shows too.
+    foreign_changes: u64,
     changes: Changes,
     checked_at: Instant,
     /// The failures of the last check.
@@ -181,6 +184,7 @@ impl Owner {
             switched: recorded,
             interfaces,
             events,
+            foreign_changes: os::entropy::seed() >> 32,
             // Veth pairs may have been changed while no daemon ran.
             changes: Changes { any: true, all_links: true, ..Changes::default() },
             checked_at: os::clock::now(),
@@ -268,6 +272,10 @@ impl Owner {
                 drop(reply.send(Inspection { options: self.options.clone(), errors }));
             }
             Call::Mtu { reply } => drop(reply.send(usize::try_from(self.mtu).unwrap_or(usize::MAX))),
+            Call::ForeignChanges { reply } => {
+                let is_known = self.errors.is_empty() && !crate::exempt::legacy::is_used();
+                let _ = reply.send(is_known.then_some(self.foreign_changes));
+            }
             Call::Teardown { reply } => {
                 let outcome = self.teardown();
                 let next = if outcome.is_ok() { Next::End } else { Next::Go };

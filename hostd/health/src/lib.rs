@@ -22,7 +22,7 @@ use std::path::Path;
 
 use api::health::{EVALUATED, conditions};
 use api::objects::LATEST;
-use api::overview::{ANSWER_MAX, CLUSTER_STATUS, ClusterStatus};
+use api::overview::{ANSWER_MAX, CLUSTER_STATUS, ClusterStatus, HostClients};
 use rpc::{CallError, Client};
 use store_client::{StoreClient, StoreError};
 use types::HostId;
@@ -65,7 +65,7 @@ pub fn status_with<E: From<CallError> + From<StoreError>>(
     known: BTreeSet<HostId>,
 ) -> Result<ClusterStatus, E> {
     let store = StoreClient::new(&api::paths::store_socket(run_dir)).retry_timeout(ANSWER_MAX);
-    let seen = observe::<E>(run_dir, &store, tables, known)?;
+    let seen = observe::<E>(&HostClients::new(run_dir), &store, tables, known)?;
     let mut report = core::check(&seen);
     let mut stored = Vec::new();
     if seen.cluster.store.leader.is_some() {

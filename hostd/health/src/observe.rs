@@ -4,14 +4,13 @@ mod repositories;
 mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
 use api::acme;
 use api::cell::{LEADERS, ONEOFFS};
 use api::discovery::OBSERVERS;
 use api::objects::{ACTIVE_DEPLOYMENTS, LOOP_FAILURES, RESOURCES, SINK_STATES, SINKS};
-use api::overview::{ANSWER_MAX, ClusterStatus, Part, ask_all};
+use api::overview::{ANSWER_MAX, ClusterStatus, HostClients, Part};
 use api::stack_updates;
 use rpc::{CallError, Client};
 use stdx::IntoTree as _;
@@ -68,19 +67,19 @@ impl Gaps {
     }
 }
 
-/// Observe the cluster from the host with this run directory. `known` lists the expected hosts.
+/// Observe the cluster from the host of these `clients`. `known` lists the expected hosts.
 ///
 /// # Errors
 /// If the local store member does not respond, or has a leader but cannot be read.
 pub fn observe<E: From<CallError> + From<StoreError>>(
-    run_dir: &Path,
+    clients: &HostClients,
     store: &StoreClient,
     tables: &Tables,
     known: BTreeSet<HostId>,
 ) -> Result<Observation, E> {
     let mut gaps = Gaps::default();
     let formations = || tables.formations.get(store);
-    let cluster = ClusterStatus::look::<E>(run_dir, known, formations, |part, error| {
+    let cluster = ClusterStatus::look::<E>(clients, known, formations, |part, error| {
         let checks: &[&str] = match part {
             Part::Trouble => &["blocked/", "crash/"],
             Part::Draining => &["host/"],
@@ -89,12 +88,12 @@ pub fn observe<E: From<CallError> + From<StoreError>>(
         gaps.allow(checks, Err(error))
     })?;
     let objects =
-        cluster.store.leader.is_some().then(|| objects(run_dir, store, tables, &cluster, &mut gaps)).transpose()?;
+        cluster.store.leader.is_some().then(|| objects(clients, store, tables, &cluster, &mut gaps)).transpose()?;
     Ok(Observation { objects, unread: gaps.0, ..Observation::new(os::clock::wall().unix_millis(), cluster) })
 }
 
 fn objects(
-    run_dir: &Path,
+    clients: &HostClients,
     store: &StoreClient,
     tables: &Tables,
     cluster: &ClusterStatus,
@@ -103,10 +102,12 @@ fn objects(
     let start = os::clock::now();
     let deploying = gaps.allow(OF_APPS, ACTIVE_DEPLOYMENTS.select(store, |row| Some(row.id)))?.into_iter().into_set();
     let read_ms = u64::try_from(os::clock::now().since(start).as_millis()).unwrap_or(u64::MAX);
+    // After that read, this host's member has every earlier write. The connections to an external store can lead to other members.
+    let store = &if cluster.store.external.is_none() { store.clone().stale() } else { store.clone() };
     let formations = gaps.allow(OF_APPS, tables.formations.get(store))?;
     let routes = gaps.allow(&["certificate/", "errors/"], tables.routes.get(store))?;
     let hosts = Vec::from_iter(cluster.hosts.iter().filter_map(|host| Some(&host.status.as_ref()?.host)));
-    let controller = Client::service(run_dir, api::controller::SERVICE).timeout(Some(ANSWER_MAX));
+    let controller = Client::service(clients.run_dir(), api::controller::SERVICE).timeout(Some(ANSWER_MAX));
     let alerts = gaps.allow(&["alert/"], api::alerts::failing(store))?.into_iter();
     let mut present = BTreeSet::new();
     if hosts.len() < cluster.hosts.len() {
@@ -148,7 +149,7 @@ fn objects(
         standbys: gaps.allow(&["standby/"], api::standbys::STANDBYS.select(store, |row| Some(row.value)))?,
         tasks: gaps.allow(&["task/"], tasks(store, tables))?,
         domains: gaps.allow(&["certificate/"], domains(store, tables, &routes))?,
-        traffic: traffic(run_dir, &hosts, &routes),
+        traffic: traffic(clients, &hosts, &routes),
         sinks: gaps.allow(&["sink/"], sinks(store))?,
         alerts: alerts.map(FailingDelivery::of_alerts).collect(),
         repositories: gaps.allow(&["repository/"], repositories::read(store))?,
@@ -317,9 +318,9 @@ fn domains(store: &StoreClient, tables: &Tables, routes: &[Arc<Route>]) -> Resul
     Ok(all.collect())
 }
 
-fn traffic(run_dir: &Path, hosts: &[&Host], routes: &[Arc<Route>]) -> Option<BTreeMap<AppId, Traffic>> {
+fn traffic(clients: &HostClients, hosts: &[&Host], routes: &[Arc<Route>]) -> Option<BTreeMap<AppId, Traffic>> {
     let hosts = hosts.iter().map(|host| host.id.clone());
-    let answers = ask_all(run_dir, hosts, ANSWER_MAX, |host| host.call(&api::metrics::RECENT_TRAFFIC, &[], &()));
+    let answers = clients.read_all(hosts, |host| host.call(&api::metrics::RECENT_TRAFFIC, &[], &()));
     let mut all: Option<BTreeMap<AppId, Traffic>> = None;
     for apps in answers.into_iter().filter_map(|(_, answer)| answer.ok()) {
         let all = all.get_or_insert_default();

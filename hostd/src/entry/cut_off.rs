@@ -65,10 +65,14 @@ pub(super) fn follow(config: &Config, store: &StoreClient, answers: &Arc<Answers
         // An earlier daemon may have withdrawn the routers.
         let mut are_routers_withdrawn = true;
         let mut known = Known::default();
-        while !shutdown.wait_for(if connection == Connection::Joined { JOINED_INTERVAL } else { ROUND_INTERVAL }) {
+        let check = api::overview::LeaderCheck::new(&config.run_dir);
+        while !shutdown.wait_for(os::clock::until_turn(if connection == Connection::Joined {
+            JOINED_INTERVAL
+        } else {
+            ROUND_INTERVAL
+        })) {
             let was_withdrawn = connection.is_withdrawn();
-            let lacks_quorum = || api::overview::store(&config.run_dir).is_ok_and(|status| status.leader.is_none());
-            connection = if lacks_quorum() {
+            connection = if check.has_leader() == Some(false) {
                 // Its own name server must not answer its question.
                 answers.set_connection(if was_withdrawn { &connection } else { &Connection::Alone });
                 if config.store.is_none() {

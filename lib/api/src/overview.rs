@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use rpc::Endpoint;
@@ -134,19 +134,20 @@ pub enum Part {
 }
 
 impl ClusterStatus {
-    /// Collect the status, without conditions, from the host with this run directory. `known` lists the expected hosts.
+    /// Collect the status, without conditions, from the host of these `clients`. `known` lists the expected hosts.
     /// `formations` are those of the cell, without values. `unread` receives the error of a part that cannot be read, and decides whether that part may stay empty.
     ///
     /// # Errors
     /// If the local store member does not respond, or has a leader but cannot be read.
     pub fn look<E: From<CallError> + From<StoreError>>(
-        run_dir: &Path,
+        clients: &HostClients,
         known: BTreeSet<HostId>,
         formations: impl FnOnce() -> Result<Vec<Arc<FormationSpec>>, StoreError>,
         mut unread: impl FnMut(Part, StoreError) -> Result<(), StoreError>,
     ) -> Result<ClusterStatus, E> {
+        let run_dir = clients.run_dir();
         let store = store(run_dir)?;
-        let hosts = hosts(run_dir, known);
+        let hosts = hosts(clients, known);
         let is_led = store.leader.is_some();
         let trouble = if is_led { formations().and_then(|all| trouble(run_dir, &all)) } else { Ok(BTreeMap::new()) };
         let trouble = trouble.or_else(|error| unread(Part::Trouble, error).map(|()| BTreeMap::new()))?;
@@ -174,6 +175,24 @@ pub fn store(run_dir: &Path) -> Result<StoreStatus, CallError> {
         store.awaited.clear();
     }
     Ok(StoreStatus { bytes, external: status.external, ..store })
+}
+
+/// Asks the local member whether the store has a leader, on one connection.
+#[derive(Clone, Debug)]
+pub struct LeaderCheck(Client);
+
+impl LeaderCheck {
+    /// For the host with this run directory.
+    #[must_use]
+    pub fn new(run_dir: &Path) -> LeaderCheck {
+        LeaderCheck(Client::socket(&paths::store_socket(run_dir)).timeout(Some(ANSWER_MAX)))
+    }
+
+    /// `None` if the member does not respond.
+    #[must_use]
+    pub fn has_leader(&self) -> Option<bool> {
+        maintenance::status(&self.0).ok().map(|status| status.leader.0 != 0)
+    }
 }
 
 /// Send a request to all hosts in parallel, so that unreachable hosts time out together. `limit` is the timeout of
@@ -214,9 +233,50 @@ pub fn ask_each<T: Send>(
     })
 }
 
+/// Keeps a connection to each host for a series of reads, because a handshake takes far more CPU time than a request.
+#[derive(Debug)]
+pub struct HostClients {
+    run_dir: PathBuf,
+    kept: Mutex<BTreeMap<HostId, Client>>,
+}
+
+impl HostClients {
+    /// Clients without connections, on the host with this run directory.
+    #[must_use]
+    pub fn new(run_dir: &Path) -> HostClients {
+        HostClients { run_dir: run_dir.to_path_buf(), kept: Mutex::default() }
+    }
+
+    /// That run directory.
+    #[must_use]
+    pub fn run_dir(&self) -> &Path {
+        &self.run_dir
+    }
+
+    /// As [`ask_all`] within [`ANSWER_MAX`], for a request that may be repeated.
+    pub fn read_all<T: Send>(
+        &self,
+        hosts: impl IntoIterator<Item = HostId>,
+        ask: impl Fn(&Client) -> Result<T, CallError> + Sync,
+    ) -> Vec<(HostId, Result<T, CallError>)> {
+        let kept = || self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        ask_each(&self.run_dir, hosts, ANSWER_MAX, |host, new| {
+            let began = os::clock::now();
+            let old = kept().remove(host);
+            let (client, answer) = match old.as_ref().map(|old| (old, ask(old))) {
+                // A host that has rebooted resets the connection at once.
+                Some((_, Err(_))) if os::clock::now().since(began) < ANSWER_MAX / 2 => (new, ask(new)),
+                Some(outcome) => outcome,
+                None => (new, ask(new)),
+            };
+            answer.inspect(|_| drop(kept().insert(host.clone(), client.clone())))
+        })
+    }
+}
+
 /// The status of each of these hosts.
 #[must_use]
-pub fn hosts(run_dir: &Path, known: BTreeSet<HostId>) -> Vec<SeenHost> {
+pub fn hosts(clients: &HostClients, known: BTreeSet<HostId>) -> Vec<SeenHost> {
     let ask = |host: &Client| {
         let asked_ms = os::clock::wall().unix_millis();
         let status = host.call(&host::STATUS, &[], &())?;
@@ -227,7 +287,7 @@ pub fn hosts(run_dir: &Path, known: BTreeSet<HostId>) -> Vec<SeenHost> {
         Ok((ahead_ms, status)) => SeenHost { id, status: Some(status), ahead_ms },
         Err(_) => SeenHost { id, status: None, ahead_ms: 0 },
     };
-    ask_all(run_dir, known, ANSWER_MAX, ask).into_iter().map(seen).collect()
+    clients.read_all(known, ask).into_iter().map(seen).collect()
 }
 
 /// The offset of a remote clock that was read between two local times.

@@ -13,6 +13,9 @@ use types::network::{PUBLIC_PORTS_PROBE, Probe, ProbeOutcome};
 use crate::host::{PROBE, PROBE_LISTEN, PROBE_TIMEOUT, ProbeRequest};
 use crate::overview::{ANSWER_MAX, ask_all, ask_each};
 
+/// Host API: a number that changes with anything on the host that could alter the result of a probe; null if it cannot tell.
+pub const NETWORK_CHANGES: rpc::Endpoint<(), Option<u64>> = rpc::Endpoint::get("/host/network/changes");
+
 /// The other hosts whose listeners one host probes. A rule that blocks jobs does so for most of them.
 const PEERS_MAX: usize = 4;
 

@@ -15,9 +15,14 @@ fn tables() -> Vec<String> {
     names.lines().filter(|_| tool::find(SAVE).is_some()).map(str::to_owned).collect()
 }
 
+/// Whether the host has legacy tables.
+pub(crate) fn is_used() -> bool {
+    !tables().is_empty()
+}
+
 /// All rules with their counters; empty when legacy tables are not in use.
 pub(crate) fn counters() -> String {
-    if tables().is_empty() { String::new() } else { tool::run(SAVE, &["-c"]).unwrap_or_default() }
+    if is_used() { tool::run(SAVE, &["-c"]).unwrap_or_default() } else { String::new() }
 }
 
 /// Rules are deleted by their text: numbers shift when another program edits the chain.

@@ -7,7 +7,7 @@ use stdx::IntoTree as _;
 use super::{Owner, ports, read};
 use crate::core::name::{End, mac};
 use crate::error::NetError;
-use crate::events::Changes;
+use crate::events::{Changes, Tables};
 use crate::exempt::Exemptions;
 use crate::limits::{CHECK_GAP, FULL_CHECK_INTERVAL, RETRY_INTERVAL};
 use crate::sysctl::{self, Forwarding};
@@ -21,7 +21,8 @@ impl Owner {
     pub(super) fn tick(&mut self) {
         let own = [self.bridge, self.overlay.unwrap_or(self.bridge)];
         self.events.drain(&own, &mut self.changes);
-        if self.events.drain_ruleset() {
+        if let Some(tables) = self.events.drain_ruleset(&self.options.table) {
+            self.foreign_changes += u64::from(tables == Tables::Any);
             self.exemptions.iter().for_each(Exemptions::wake);
         }
         // A new failure is tried again and reported by the full check.
@@ -54,6 +55,7 @@ impl Owner {
             self.check_exemptions(),
             self.check_virtual_addresses(),
         ];
+        self.foreign_changes += restored.len() as u64;
         for what in restored {
             log::warn!(what = what.as_str(); "restored network state");
         }
@@ -72,6 +74,7 @@ impl Owner {
         if found != self.uplink {
             log::info!(uplink = found.as_ref().map_or("none", |uplink| uplink.name.as_str()); "uplink changed");
             self.uplink = found;
+            self.foreign_changes += 1;
         }
         Ok(())
     }

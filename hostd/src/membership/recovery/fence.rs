@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Result;
+use api::overview::LeaderCheck;
 use containerd_lite::Agent;
 use os::clock::WallTime;
 use os::signal::Shutdown;
@@ -89,8 +90,9 @@ impl Fence {
 
     fn watch(&self, shutdown: &Shutdown) {
         let mut last = self.config.host.clone();
-        while !shutdown.wait_for(PROBE_INTERVAL) {
-            let mut round = Vec::from_iter(self.suspects());
+        let leader = LeaderCheck::new(&self.config.run_dir);
+        while !shutdown.wait_for(os::clock::until_turn(PROBE_INTERVAL)) {
+            let mut round = Vec::from_iter(self.suspects(&leader));
             round.sort_by_key(|(host, _)| *host <= last);
             round.truncate(PROBES_PER_ROUND);
             let end = round.last().map(|(host, _)| host.clone());
@@ -105,10 +107,10 @@ impl Fence {
     }
 
     /// The hosts that may have been recovered without this one.
-    fn suspects(&self) -> BTreeMap<HostId, Contact> {
+    fn suspects(&self, leader: &LeaderCheck) -> BTreeMap<HostId, Contact> {
         let mut hosts = self.members.contacts();
         // Without a leader, the presence of hosts is out of date.
-        if !hosts.is_empty() && peers::has_leader(&self.config) {
+        if !hosts.is_empty() && leader.has_leader() == Some(true) {
             self.members.present().iter().for_each(|present| drop(hosts.remove(&present.host)));
         }
         let age = |recovery: &Recovery| os::clock::wall().since(WallTime::from_unix_millis(recovery.at_ms));
