@@ -61,6 +61,9 @@ pub const SETTLING_NS: i64 = 1_000_000_000;
 /// The size from which a file lengthens a pause so much that a round first waits for its last change to settle.
 pub const STANDBY_LARGE_BYTES: u64 = 16 << 20;
 
+/// The time for which a round may wait for that.
+pub const STANDBY_PATIENCE: Duration = Duration::from_millis(1_250);
+
 /// Maximum changes that are kept in memory while jobs are frozen, so that they never wait for the network.
 pub const STANDBY_SPOOL_BYTES_MAX: usize = 32 << 20;
 

@@ -14,7 +14,7 @@ use stdx::{Instant, IntoTree as _};
 use super::comparison::{Comparison, Findings};
 use super::pace::{self, Lag, Step};
 use crate::Volumes;
-use crate::limits::{MOVE_STEP_BYTES, STANDBY_LARGE_BYTES, STANDBY_SILENCE_MAX};
+use crate::limits::{MOVE_STEP_BYTES, STANDBY_LARGE_BYTES, STANDBY_PATIENCE, STANDBY_SILENCE_MAX};
 use crate::snapshots::Frozen;
 use crate::transfer::{Damage, Roots, Sender, Sent, Walked, Wire};
 
@@ -191,7 +191,7 @@ impl<'a> Source<'a> {
         let mut passes = Vec::new();
         let mut settled = i64::MIN;
         let mut walked = Walked::default();
-        self.sender.may_wait = true;
+        self.sender.patience = STANDBY_PATIENCE;
         while pace::next(&passes, pause) == Step::Pass {
             settled = self.volumes.settled()?;
             walked = self.sender.ahead(trees, settled, progress)?;
@@ -231,7 +231,7 @@ impl<'a> Source<'a> {
         progress: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Instant, ApiError> {
         let began = os::clock::now();
-        self.sender.may_wait = false;
+        self.sender.patience = Duration::ZERO;
         let has_reflinks = std::mem::take(&mut self.sender.has_reflinks);
         self.sender.ahead((&self.volumes.dir, &self.roots), self.volumes.settled()?, progress)?;
         self.sender.has_reflinks = has_reflinks;

@@ -11,7 +11,6 @@ use stdx::Instant;
 
 use super::Attributes;
 use super::mirror::{changed_ns, settled};
-use crate::limits::SETTLING_NS;
 use crate::snapshots::Frozen;
 
 /// The purpose of a pass.
@@ -62,10 +61,10 @@ pub(super) struct Cloned {
 }
 
 /// Wait until the change of `file` that `stat` shows has settled, so that no cut has to read the file. Returns
-/// the time that is settled then, or `None` as soon as the file changes again.
-pub(super) fn await_settling(file: &File, stat: &FileStat, dir: &Path) -> Option<i64> {
+/// the time that is settled then, or `None` after `limit` and as soon as the file changes again.
+pub(super) fn await_settling((file, stat): (&File, &FileStat), dir: &Path, limit: Duration) -> Option<i64> {
     let changed = changed_ns(stat);
-    let outcome = os::clock::wait_for(Duration::from_nanos(SETTLING_NS.cast_unsigned() * 5 / 4), || {
+    let outcome = os::clock::wait_for(limit, || {
         let settled = settled(dir).ok();
         let is_still = fstat(file).is_ok_and(|stat| changed_ns(&stat) == changed);
         (!is_still || settled.is_none_or(|settled| changed < settled)).then(|| settled.filter(|_| is_still))

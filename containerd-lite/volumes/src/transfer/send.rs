@@ -36,6 +36,9 @@ const PAGE: [u8; 4096] = [0; 4096];
 const ENTRY_BYTES: u64 = 160;
 const BLOCK_BYTES: u64 = 48;
 
+/// The least that a wait takes of a round's patience, which bounds their number.
+const WAIT_COST_MIN: Duration = Duration::from_millis(20);
+
 /// The trees to send: the name of each at the target, and its path below the source's directory.
 pub type Roots = BTreeMap<CString, CString>;
 
@@ -54,8 +57,8 @@ pub struct Sender {
     pub(crate) memory_bytes: u64,
     /// Whether a standby's cut can clone files.
     pub(crate) has_reflinks: bool,
-    /// Whether a pass ahead may wait for a large file to settle. The first wait clears it.
-    pub(crate) may_wait: bool,
+    /// The time for which passes ahead may still wait for large files to settle.
+    pub(crate) patience: Duration,
 }
 
 impl Sender {
@@ -73,7 +76,7 @@ impl Sender {
             sent: Sent::default(),
             memory_bytes,
             has_reflinks: false,
-            may_wait: false,
+            patience: Duration::ZERO,
         })
     }
 
@@ -426,11 +429,18 @@ impl Pass<'_, '_, '_> {
         };
         let len = stat.st_size.cast_unsigned();
         let is_recent = Version::of(&stat, self.settled).is_none();
-        if self.purpose == Purpose::Ahead && is_recent && len >= STANDBY_LARGE_BYTES && self.sender.may_wait {
-            self.sender.may_wait = false;
+        if self.purpose == Purpose::Ahead && is_recent && len >= STANDBY_LARGE_BYTES && !self.sender.patience.is_zero()
+        {
             let began = os::clock::now();
-            self.settled = await_settling(&file, &stat, self.dir).unwrap_or(self.settled);
-            self.waited += os::clock::now().since(began);
+            let settled = await_settling((&file, &stat), self.dir, self.sender.patience);
+            let waited = os::clock::now().since(began);
+            self.sender.patience = self.sender.patience.saturating_sub(waited.max(WAIT_COST_MIN));
+            self.waited += waited;
+            if let Some(settled) = settled {
+                // The write that has set its times may have changed its length since.
+                self.settled = settled;
+                return self.file(name, before);
+            }
         }
         // A cut does not wait for the writeback that makes a version trustworthy.
         let version = Version::of(&stat, self.settled).filter(|_| self.purpose != Purpose::Cut);

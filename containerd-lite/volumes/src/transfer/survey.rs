@@ -80,6 +80,9 @@ impl Survey<'_> {
         loop {
             let waited = changed.wait_while(lock(), |work| work.tasks.is_empty() && work.running > 0);
             let mut state = waited.unwrap_or_else(PoisonError::into_inner);
+            if os::clock::now() >= self.until {
+                state.tasks.clear();
+            }
             let Some(task) = state.tasks.pop() else { return };
             state.running += 1;
             drop(state);

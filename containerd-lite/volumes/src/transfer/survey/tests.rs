@@ -78,7 +78,7 @@ fn large_file_that_has_just_changed_is_read_before_the_cut() {
         for may_wait in [false, true] {
             let settled = mirror::settled(from).unwrap();
             file.write_all_at(&[1 + u8::from(may_wait)], 0).unwrap();
-            sender.may_wait = may_wait;
+            sender.patience = if may_wait { LONG } else { Duration::ZERO };
             let settled = sender.ahead((from, &roots()), settled, &mut |_| true).unwrap().settled;
             assert_eq!(cut(sender, from, settled, LONG).largest.is_none(), may_wait);
             assert_eq!(fs::read(copy.join("large")).unwrap()[0], 1 + u8::from(may_wait));
