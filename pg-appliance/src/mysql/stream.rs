@@ -64,7 +64,8 @@ impl<'a> Checked<'a> {
         let (flags, kind) = (header[MAGIC.len()], header[MAGIC.len() + 1]);
         let was_there = self.ended.remove(path);
         match kind {
-            b'P' if was_there && flags & REWRITE == 0 => {
+            // An empty file has only its end.
+            b'P' | b'S' | b'E' if was_there && flags & REWRITE == 0 => {
                 let name = os::text::printable(&String::from_utf8_lossy(path), 200);
                 return Err(io::Error::other(format!(
                     "mariadb-backup has sent {name} twice, after a change of its table"
@@ -139,7 +140,8 @@ mod tests {
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
             pass(&good, &mut rng).unwrap();
-            for bad in [[&one[..], &other, &one].concat(), [&good[..], &one].concat()] {
+            let empty = chunk(0, b'E', "app/one.new", &[]);
+            for bad in [[&one[..], &other, &one].concat(), [&good[..], &one].concat(), [&one[..], &empty].concat()] {
                 assert!(pass(&bad, &mut rng).unwrap_err().to_string().contains("app/one.new twice"));
             }
             let mut damaged = good.clone();
