@@ -80,9 +80,13 @@ fn root_java_starts_from_archived_classes_unless_it_has_options_of_its_own() {
     ];
     let bench = Bench::new();
     let built = bench.build(app(&files).path(), &request(&[]));
-    for (variables, origin) in [("", "shared objects file"), ("JAVA_OPTS=-Xshare:auto", "file:/app/build")] {
+    for (variables, origin) in [
+        ("", "shared objects file"),
+        ("JAVA_OPTS=-Xshare:auto", "file:/app/build"),
+        ("SLIPWAY_START_COMMAND=own", "file:/app/build"),
+    ] {
         let line = format!(
-            "test ! -e started && export SLIPWAY_PROCESS_TYPE=web {variables} && . .profile.d/*java.sh && \
+            "test ! -e started && export SLIPWAY_PROCESS_TYPE=web {variables} && . .profile.d/zzz-* && \
              java -Xlog:class+load -jar build/libs/app.jar | grep ' App source'"
         );
         let (said, _) = bench.command(&built, &[&line]);
