@@ -10,19 +10,22 @@ const SAVE: &str = "iptables-legacy-save";
 
 /// The legacy tables in use in this namespace. Listing another one would create it.
 fn tables() -> Vec<String> {
-    let names = std::fs::read_to_string("/proc/thread-self/net/ip_tables_names").unwrap_or_default();
     // Without the program, the tables were loaded by the kernel or by a container.
-    names.lines().filter(|_| tool::find(SAVE).is_some()).map(str::to_owned).collect()
+    loaded().lines().filter(|_| tool::find(SAVE).is_some()).map(str::to_owned).collect()
 }
 
-/// Whether the host has legacy tables.
+fn loaded() -> String {
+    std::fs::read_to_string("/proc/thread-self/net/ip_tables_names").unwrap_or_default()
+}
+
+/// Whether any program has loaded legacy tables.
 pub(crate) fn is_used() -> bool {
-    !tables().is_empty()
+    !loaded().is_empty()
 }
 
 /// All rules with their counters; empty when legacy tables are not in use.
 pub(crate) fn counters() -> String {
-    if is_used() { tool::run(SAVE, &["-c"]).unwrap_or_default() } else { String::new() }
+    if tables().is_empty() { String::new() } else { tool::run(SAVE, &["-c"]).unwrap_or_default() }
 }
 
 /// Rules are deleted by their text: numbers shift when another program edits the chain.
