@@ -186,8 +186,9 @@ fn redis(subject: &Subject<'_>, rounds: usize) {
         servers.push(job.hold(&format!("{server} --replicaof {} {PLAIN_PORT}", jobs[0].address)));
         job.until(&format!("redis-cli -p {PLAIN_PORT} info replication | grep -q master_link_status:up"));
     }
+    // Redis rewrites its log after about 400,000 writes. A shorter run is slow or fast by whether it meets a rewrite.
     for (command, pipeline, requests) in
-        [("set", 1, 30_000), ("set", 16, 160_000), ("get", 1, 60_000), ("get", 16, 600_000)]
+        [("set", 1, 30_000), ("set", 16, 640_000), ("get", 1, 60_000), ("get", 16, 600_000)]
     {
         let measure = |target: &Target| {
             let mut client = subject.client("redis-benchmark");
