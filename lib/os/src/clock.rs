@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turns_keep_their_period_and_end_on_common_steps() {
+    fn turns_keep_their_period_and_end_on_whole_steps() {
         let wait =
             |now_ms, period_ms| aligned(Instant::from_millis(now_ms), Duration::from_millis(period_ms)).as_millis();
         assert_eq!([wait(7_003, 1_000), wait(7_003, 10_000), wait(7_999, 2_000)], [997, 9_997, 1_001]);

@@ -13,6 +13,7 @@ const FOREIGN: &[&str] = &[
     "gitd/forge/src/job/report.rs",
     "gitd/src/repository.rs",
     "lib/store-client/src/lib.rs",
+    "pg-appliance/src/mysql.rs",
 ];
 
 /// The files that still read a message of our own. Each needs a typed field from the writer of that message. None may join them.
