@@ -102,6 +102,14 @@ fn serving(store: &StoreClient, service: &ServiceName, spec: &JobSpec) -> Option
     serving.max_by_key(|one| one.release != spec.release)
 }
 
+/// The earlier answer of a release that sleeps. It counts only until the deployment has ended, and removed that release's formation.
+fn sleeping_peer(store: &StoreClient, spec: &JobSpec, request: &FirstRequest) -> Option<Peer> {
+    let (answer, replaced) = request.earlier_answer.zip(request.replaces.as_ref())?;
+    let key = host_api::cell::FORMATIONS.key(&[spec.app.as_str(), replaced.as_str()]);
+    store.clone().retry_timeout(LAST_ANSWER_TIMEOUT).get(&key).ok()??;
+    Some(Peer { visit: Visit { answer, redirected_to: None, loops: false }, release: PeerRelease::Replaced })
+}
+
 /// The answer of another job of the service, preferably of another release.
 fn peer(store: &StoreClient, last: &LastAnswers, spec: &JobSpec) -> Option<Peer> {
     let (service, request) = request_of(spec)?;
@@ -111,9 +119,11 @@ fn peer(store: &StoreClient, last: &LastAnswers, spec: &JobSpec) -> Option<Peer>
         _ => PeerRelease::Other,
     };
     let Some(instance) = serving(store, service, spec) else {
-        let (release, visit, at) = last.lock().unwrap_or_else(PoisonError::into_inner).remove(service)?;
-        let is_recent = os::clock::now().since(at) < LAST_ANSWER_KEPT;
-        return is_recent.then(|| Peer { visit, release: relation(&release) });
+        let last = last.lock().unwrap_or_else(PoisonError::into_inner).remove(service);
+        return match last.filter(|(.., at)| os::clock::now().since(*at) < LAST_ANSWER_KEPT) {
+            Some((release, visit, _)) => Some(Peer { visit, release: relation(&release) }),
+            None => sleeping_peer(store, spec, request),
+        };
     };
     let address = instance.address.parse().ok()?;
     let mut visit = first_request::visit(address, request, FIRST_REQUEST_TIMEOUT);

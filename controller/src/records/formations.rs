@@ -83,11 +83,13 @@ pub(crate) fn rename(store: &StoreClient, mut change: Change, app: &App) -> Resu
 
 /// Have the jobs of a deployment's new release compared with those that they replace.
 pub(crate) fn compare_with_old(spec: &mut FormationSpec, deployment: &Deployment) {
-    let services = spec.processes.values_mut().filter_map(|want| want.template.spec.service.as_mut());
-    for request in services.filter_map(|service| service.first_request.as_mut()) {
+    for (kind, want) in &mut spec.processes {
+        let service = want.template.spec.service.as_mut();
+        let Some(request) = service.and_then(|service| service.first_request.as_mut()) else { continue };
         request.accepts_worse = deployment.rollout.accept_worse;
         if deployment.progress.compares {
             request.replaces.clone_from(&deployment.old_release);
+            request.earlier_answer = deployment.progress.earlier_answers.get(kind).copied();
         }
     }
 }

@@ -25,6 +25,9 @@ pub struct FirstRequest {
     /// The release that this one is to replace. A client error is held against a job only in comparison with that release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<ReleaseId>,
+    /// The answer with which that release came up, if it sleeps and so has no job to be compared with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_answer: Option<Answer>,
     /// Whether the job is up even if it answers worse than another release.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub accepts_worse: bool,

@@ -204,6 +204,12 @@ pub struct Progress {
     /// Whether the release is compared with the one that it replaces: that one is older, and has jobs.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub compares: bool,
+    /// The answer with which each web process type came up.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub answers: BTreeMap<ProcessType, crate::readiness::Answer>,
+    /// The same of the release that it replaces, for the process types that sleep.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub earlier_answers: BTreeMap<ProcessType, crate::readiness::Answer>,
     /// The watch that it cuts short, if the release that it replaces has not shown yet that it works.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interrupts: Option<InterruptedWatch>,

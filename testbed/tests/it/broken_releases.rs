@@ -332,6 +332,10 @@ fn shared_broken_release_is_refused_while_no_old_job_runs() {
     };
     assert_eq!(push("").code, 0);
     let _ = app.slipway_here(&["scale", "web=0", "--wake"]).ok();
+    // The host keeps its last job's answer for one comparison. The second is as on any other host.
+    for line in ["STATUS = 500", "STATUS = 500 # again"] {
+        assert!(push(line).failed().contains("but status 200 from the previous release"));
+    }
     assert!(push("import absent").failed().contains("No module named 'absent'"));
     assert_eq!(cluster.get("gapped").unwrap().status, 200);
 

@@ -4,9 +4,9 @@ use api::cell::VOLUMES;
 use controller_core::deployment::{Counts, Report, exclusive_types};
 use controller_core::validate;
 use stdx::IntoTree as _;
-use types::ApiError;
 use types::app::{App, Artifact, Deployment, Release};
 use types::job::JobSpec;
+use types::{ApiError, ProcessType};
 
 use crate::records::deployments::{self, COMMAND_TYPE};
 use crate::records::jobs::{self, template};
@@ -37,6 +37,17 @@ pub(super) fn set(
     }
     deployment.progress.compares = old.as_ref().is_some_and(|old| old.original_version() < release.original_version())
         && awake(app, &deployment.old_processes).values().any(|count| *count > 0);
+    let sleeps = |kind: &ProcessType| {
+        app.wake.contains_key(kind) && deployment.old_processes.get(kind).is_none_or(|count| *count == 0)
+    };
+    if deployment.progress.compares && app.wake.keys().any(sleeps) {
+        let is_of_old = |earlier: &Deployment| {
+            Some(&earlier.new_release) == deployment.old_release.as_ref() && !earlier.progress.answers.is_empty()
+        };
+        let earlier = deployments::of_app(controller, app)?.into_iter().find(is_of_old);
+        let answers = earlier.into_iter().flat_map(|earlier| earlier.progress.answers);
+        deployment.progress.earlier_answers = answers.filter(|(kind, _)| sleeps(kind)).into_map();
+    }
     if deployment.rollout.accept_worse && verdicts::was_rolled_back(controller, app, release)? {
         deployment.rollout.watch_s = Some(0);
     }

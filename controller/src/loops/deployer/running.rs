@@ -313,9 +313,12 @@ impl Running {
         let report = self.subject.report(&self.record);
         let ports = context.mirror.chosen_ports(&self.record);
         after.progress.notes.extend(ports.into_iter().map(|(kind, port)| report.chosen_port(kind, port)));
-        let answers = context.mirror.first_answers(&self.record).into_iter();
-        let notes =
-            answers.filter_map(|(kind, (port, request, first))| report.first_answer(kind, port, request, first));
+        let answers = context.mirror.first_answers(&self.record);
+        let ended = answers.iter().filter(|(_, (.., first))| !first.loops);
+        after.progress.answers.extend(ended.map(|(kind, (.., first))| ((*kind).clone(), first.answer)));
+        let notes = answers
+            .into_iter()
+            .filter_map(|(kind, (port, request, first))| report.first_answer(kind, port, request, first));
         after.progress.notes.extend(notes.chain(self.machine.gave_way().map(Report::gave_way)));
         after
     }
