@@ -55,6 +55,30 @@ fn cluster_app_that_sleeps_wakes_with_its_first_request() {
 }
 
 #[test]
+fn cluster_sleep_hides_neither_a_volume_at_risk_nor_a_crash() {
+    let cluster = single_host();
+    let files =
+        [("requirements.txt", ""), ("Procfile", "web: test ! -e /data/broken && python3 -m http.server $PORT\n")];
+    let (app, sound) = (App::from_files(&cluster, "frail", &files), release_app(&cluster, "sound"));
+    let _ = app.slipway_here(&["volume", "attach", "data", "web", "/data"]).ok();
+    app.deploy(&[]);
+    let loss =
+        |name: &str| cluster.controller().call(&api::controller::APP_HOST_LOSS, &[name], &()).unwrap().apps.remove(0);
+    let awake = loss("frail").cost.downtime_s;
+    let _ = app.slipway_here(&["scale", "web=0", "--wake", "--idle", "30s"]).ok();
+    assert_eq!(loss("frail").cost.downtime_s, awake);
+
+    let _ = app.slipway_here(&["run", "--volume", "data:/data", "--", "touch", "/data/broken"]).ok();
+    let _ = app.slipway_here(&["scale", "web=1", "--wake", "--idle", "30s", "--no-wait"]).ok();
+    // The other app has been idle for less long when it falls asleep.
+    let _ = sound.slipway_here(&["scale", "web=1", "--wake", "--idle", "35s"]).ok();
+    let is_asleep = |app: &App<'_>| app.slipway_here(&["scale"]).ok().contains("web=0  asleep");
+    testkit::wait_until("the sound app to sleep", Duration::from_secs(120), || is_asleep(&sound).then_some(()));
+    assert!(!is_asleep(&app));
+    assert!(cluster.slipway(&["status"]).to_string().contains("crash_loop"));
+}
+
+#[test]
 fn cluster_count_follows_the_cpu_time_of_its_jobs() {
     let cluster = single_host();
     let procfile = "web: python3 -m http.server $PORT\nworker: sh busy.sh\n";

@@ -153,9 +153,11 @@ fn parts(
         .flatten();
     let jobs = controller.view.claims(store, &app.id)?;
     let mut mounted = BTreeSet::new();
-    for (kind, process) in
-        formation.iter().flat_map(|row| &row.value.processes).filter(|(_, process)| process.count > 0)
-    {
+    for (kind, process) in formation.iter().flat_map(|row| &row.value.processes) {
+        let may_sleep = app.wake.contains_key(kind);
+        if process.count == 0 && !may_sleep {
+            continue;
+        }
         let spec = &process.template.spec;
         mounted.extend(spec.volumes.iter().map(|mount| &mount.volume));
         // Its jobs are where their volumes are, which may be those of another service of its project.
@@ -164,11 +166,12 @@ fn parts(
                 api::cell::VOLUMES.get(store, &[mount.volume.as_str()])?.map(|row| (mount.volume.clone(), row.value)),
             );
         }
-        if spec.volumes.iter().all(|mount| mount.each_host) {
+        if process.count > 0 && spec.volumes.iter().all(|mount| mount.each_host) {
             let own = jobs.iter().filter(|job| job.process_type == *kind && job.release == app.release);
             let hosts = own.filter_map(|job| job.host_id.clone()).collect();
             let timeout_s = timeouts.get(app.id.as_str()).and_then(|own| own.of(kind)).or(timeout_s(CLUSTER));
-            let jobs = PartKind::Jobs { is_service: spec.service.is_some() && process.count == 1 };
+            // The advice of a second job would also end its sleep.
+            let jobs = PartKind::Jobs { is_service: spec.service.is_some() && process.count == 1 && !may_sleep };
             let memory_bytes = spec.resources.memory_bytes.unwrap_or(0);
             let eligible = places.eligible(Work::of(spec), &process.template.tags);
             let scheduler = scheduler(controller, app, kind)?;
