@@ -135,7 +135,10 @@ impl Loops {
                 let is_idle = idleness.as_mut().is_some_and(|idleness| idleness.is_idle(store));
                 let has_passed = running.pass(Trigger::Timer).is_ok();
                 shutdown.wait_for(os::clock::until_turn(interval));
-                if let Some(idleness) = idleness.as_mut().filter(|_| is_idle && has_passed) {
+                if is_idle
+                    && has_passed
+                    && let Some(idleness) = &mut idleness
+                {
                     idleness.wait();
                 }
             }

@@ -25,7 +25,7 @@ const ROUND_INTERVAL_MAX: Duration = Duration::from_mins(2);
 /// The latest probes; `None` before the first ones.
 pub(super) type Probes = Arc<Mutex<Option<Vec<HostProbes>>>>;
 
-/// What the hosts and the store know of the causes of a round's result.
+/// The state of the hosts and of the network policy on which a round's result depends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Causes {
     /// The changes on each present host; `None` if it cannot tell.

@@ -11,7 +11,11 @@ const SAVE: &str = "iptables-legacy-save";
 /// The legacy tables in use in this namespace. Listing another one would create it.
 fn tables() -> Vec<String> {
     // Without the program, the tables were loaded by the kernel or by a container.
-    loaded().lines().filter(|_| tool::find(SAVE).is_some()).map(str::to_owned).collect()
+    let names = loaded();
+    if names.is_empty() || tool::find(SAVE).is_none() {
+        return Vec::new();
+    }
+    names.lines().map(str::to_owned).collect()
 }
 
 fn loaded() -> String {

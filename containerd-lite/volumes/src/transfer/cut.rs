@@ -66,8 +66,13 @@ pub(super) fn await_settling((file, stat): (&File, &FileStat), dir: &Path, limit
     let changed = changed_ns(stat);
     let outcome = os::clock::wait_for(limit, || {
         let settled = settled(dir).ok();
-        let is_still = fstat(file).is_ok_and(|stat| changed_ns(&stat) == changed);
-        (!is_still || settled.is_none_or(|settled| changed < settled)).then(|| settled.filter(|_| is_still))
+        if !fstat(file).is_ok_and(|stat| changed_ns(&stat) == changed) {
+            return Some(None);
+        }
+        match settled {
+            Some(settled) if changed >= settled => None,
+            settled => Some(settled),
+        }
     });
     outcome.flatten()
 }
