@@ -170,7 +170,7 @@ impl Connection<'_> {
         while os::clock::now() < deadline && !(is_local && self.members.are_silent()) {
             let member = self.members.state().current;
             let failure;
-            (reason, failure) = match self.connect(member) {
+            (reason, failure) = match self.connect(member, kind) {
                 Err(error) => (error.to_string(), Failure::NotDone),
                 Ok(()) => match self.exchange(request) {
                     Ok(Incoming::Whole(status, body)) if status != 200 && *request.method == Method::Post => {
@@ -201,10 +201,10 @@ impl Connection<'_> {
         Err(Denial::new(14, &format!("etcdserver: no leader can be reached; {reason}")))
     }
 
-    fn connect(&mut self, member: usize) -> io::Result<()> {
+    fn connect(&mut self, member: usize, kind: Kind) -> io::Result<()> {
         self.upstream.take_if(|upstream| upstream.member != member || is_closed(&upstream.wire.stream));
         if self.upstream.is_none() {
-            let (stream, registration) = self.members.connect(member)?;
+            let (stream, registration) = self.members.connect(member, kind.is_quick().then_some(QUICK_TIMEOUT))?;
             self.upstream = Some(Upstream { member, wire: Wire::new(stream), _registration: registration });
         }
         Ok(())
@@ -222,8 +222,7 @@ impl Connection<'_> {
         let mut bytes = Vec::with_capacity(request.body.len() + 256);
         http1::encode_request(&head, &mut bytes);
         bytes.extend_from_slice(&request.body);
-        let is_quick = matches!(request.kind, Kind::KeepAlive | Kind::Status | Kind::Members);
-        wire.stream.set_read_timeout(Some(if is_quick { QUICK_TIMEOUT } else { SLOW_TIMEOUT }))?;
+        wire.stream.set_read_timeout(Some(if request.kind.is_quick() { QUICK_TIMEOUT } else { SLOW_TIMEOUT }))?;
         wire.stream.write_all(&bytes)?;
         let head = wire.response()?;
         let mut reader =

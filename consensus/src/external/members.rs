@@ -4,10 +4,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::Shutdown as Side;
 use std::os::unix::net::UnixStream;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Duration;
 
 use rpc::remote::Remote;
 use store_client::maintenance::{ExternalStore, MemberInfo, MemberList};
+
+/// Consecutive checks without a response after which a member's connections are closed. One may be the fault of a busy host.
+pub(super) const SILENCES_MAX: u32 = 2;
 
 #[derive(Debug)]
 pub(super) struct Members {
@@ -24,8 +28,8 @@ pub(super) struct State {
     pub(super) quota_bytes: u64,
     /// The reason for which each failing member failed its last check.
     pub(super) failing: BTreeMap<usize, String>,
-    /// The members that did not respond to that check at all.
-    pub(super) silent: Vec<usize>,
+    /// The members that did not respond to that check at all, with the number of such checks in a row.
+    pub(super) silences: BTreeMap<usize, u32>,
     /// The last list that a member has given.
     pub(super) list: Option<MemberList>,
     /// The open connections by serial number, each with its member.
@@ -57,8 +61,17 @@ impl Members {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn connect(&self, member: usize) -> io::Result<(UnixStream, Registration<'_>)> {
-        let stream = self.remotes[member].connect()?;
+    /// Connect to a member, within `timeout` if there is one.
+    pub(super) fn connect(
+        &self,
+        member: usize,
+        timeout: Option<Duration>,
+    ) -> io::Result<(UnixStream, Registration<'_>)> {
+        let remote = &self.remotes[member];
+        let stream = match timeout {
+            Some(timeout) => connect_within(remote.clone(), timeout)?,
+            None => remote.connect()?,
+        };
         let mut state = self.state();
         state.serial += 1;
         let serial = state.serial;
@@ -72,7 +85,7 @@ impl Members {
         if state.current == member {
             let count = self.remotes.len();
             let others = (1..count).map(|step| (member + step) % count);
-            let rank = |other: &usize| (state.silent.contains(other), state.failing.contains_key(other));
+            let rank = |other: &usize| (state.silences.get(other).copied(), state.failing.contains_key(other));
             state.current = others.min_by_key(rank).unwrap_or(member);
         }
     }
@@ -89,9 +102,9 @@ impl Members {
         self.state().open.values().any(|(to, _)| *to == member)
     }
 
-    /// Whether no member has responded to its last check.
+    /// Whether no member has responded to its last checks.
     pub(super) fn are_silent(&self) -> bool {
-        self.state().silent.len() == self.remotes.len()
+        self.state().silences.values().filter(|count| **count >= SILENCES_MAX).count() == self.remotes.len()
     }
 
     /// The last list of members, or else their addresses.
@@ -110,4 +123,12 @@ impl Members {
         let failing = state.failing.iter().map(|(member, reason)| (self.remotes[*member].addresses(), reason.clone()));
         ExternalStore { quota_bytes: state.quota_bytes, failing: failing.collect(), ..ExternalStore::default() }
     }
+}
+
+/// A handshake with a frozen member, or a login that it should commit, outlasts a lease. The attempt goes on after the timeout, so
+/// that a login which is only slow still leaves its token for the next connection.
+fn connect_within(remote: Remote, timeout: Duration) -> io::Result<UnixStream> {
+    let (tell, result) = mpsc::sync_channel(1);
+    os::thread::spawn("store-connect", move || drop(tell.send(remote.connect())))?;
+    result.recv_timeout(timeout).map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }

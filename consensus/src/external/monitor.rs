@@ -11,16 +11,13 @@ use rpc::client::{Body, Client};
 use stdx::Instant;
 use store_client::maintenance;
 
-use super::members::Members;
+use super::members::{Members, SILENCES_MAX};
 
 /// The interval between checks of a member that is in use or failing, and their timeout. Leases of three seconds must outlast a failure.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The other members are checked at every so many of those intervals.
 const SPARE_EVERY: u32 = 10;
-
-/// Consecutive checks without a response after which a member's connections are closed. One may be the fault of a busy host.
-const SILENCES_MAX: u32 = 2;
 
 /// The retention of revisions, the same as in the built-in store.
 const HISTORY_AGE: Duration = Duration::from_secs(600);
@@ -64,9 +61,10 @@ fn follow(members: &Members, member: usize, shutdown: &Shutdown) {
             Err(error) => Some(super::check::cause(&error)),
         };
         let mut state = members.state();
-        state.silent.retain(|other| *other != member);
-        if silences >= SILENCES_MAX {
-            state.silent.push(member);
+        if is_silent {
+            state.silences.insert(member, silences);
+        } else {
+            state.silences.remove(&member);
         }
         let Some(reason) = reason else {
             if state.failing.remove(&member).is_some() {

@@ -45,6 +45,11 @@ impl Kind {
         !matches!(self, Kind::Txn | Kind::Put | Kind::Delete | Kind::Grant | Kind::Revoke | Kind::Other)
     }
 
+    /// Whether another member should be asked as soon as one is silent.
+    pub(super) fn is_quick(self) -> bool {
+        matches!(self, Kind::KeepAlive | Kind::Status | Kind::Members)
+    }
+
     pub(super) fn needs_leader(self) -> bool {
         !matches!(self, Kind::StaleRange | Kind::Snapshot | Kind::Status | Kind::Members | Kind::Report | Kind::Other)
     }

@@ -99,3 +99,31 @@ fn only_a_refusal_before_any_effect_is_not_done() {
     assert_eq!(meaning(500, json!({ "message": "context deadline exceeded" })), Failure::Unknown);
     assert_eq!(meaning(429, json!({ "message": "etcdserver: mvcc: database space exceeded" })), Failure::Final);
 }
+
+#[test]
+fn election_does_not_send_requests_back_to_a_member_that_has_missed_one_check() {
+    let members = Members::new(&Remote::parse("http://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3").unwrap());
+    members.state().failing = (0..3).map(|member| (member, String::new())).collect();
+    members.state().silences.insert(0, 1);
+    for (left, next) in [(0, 1), (1, 2), (2, 1)] {
+        members.leave(left);
+        assert_eq!(members.state().current, next);
+    }
+}
+
+#[test]
+fn login_that_outlasts_a_quick_call_leaves_its_token_for_the_next() {
+    use std::io::{Read as _, Write as _};
+    let dir = testkit::TempDir::new("login");
+    std::fs::write(dir.path().join("login"), "name password\n").unwrap();
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}?login={}/login", listener.local_addr().unwrap(), dir.path().display());
+    let members = Members::new(&Remote::parse(&url).unwrap());
+    let connect = || members.connect(0, Some(std::time::Duration::from_millis(100))).map(drop);
+    assert_eq!(connect().unwrap_err().kind(), io::ErrorKind::TimedOut);
+    let (mut first, _) = listener.accept().unwrap();
+    assert!(first.read(&mut [0; 1024]).unwrap() > 0);
+    first.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n{\"token\":\"t\"}").unwrap();
+    // No later login is answered.
+    testkit::wait_until("a connection", std::time::Duration::from_secs(20), || connect().ok());
+}
