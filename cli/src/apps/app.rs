@@ -205,7 +205,11 @@ pub(crate) fn apps(context: &Context, args: &Apps) -> Result<()> {
         .iter()
         .map(|app| {
             let up = jobs.iter().filter(|job| job.app == app.id && job.state == "up").count();
-            let up = if up == 0 && app.is_sleeping_preview() { "0 (asleep)".to_owned() } else { up.to_string() };
+            let up = match up {
+                0 if app.is_sleeping_preview() => "0 (asleep)".to_owned(),
+                0 if !app.wake.is_empty() => "0 (sleeps when idle)".to_owned(),
+                _ => up.to_string(),
+            };
             vec![app.name.to_string(), up, term::age_of(app.created_at.as_deref())]
         })
         .collect();
@@ -296,7 +300,11 @@ pub(crate) fn show(context: &Context) -> Result<()> {
         let up = own.iter().filter(|job| job.state == "up").count();
         let others = jobs.len() - own.len();
         let others = if others > 0 { format!(", and {others} one-off") } else { String::new() };
-        term::out(&format!("Jobs     {up} up of {}{others}", own.len()));
+        let asleep = match crate::jobs::scale::sleeping(&controller, &app)?.as_slice() {
+            [] => String::new(),
+            kinds => format!("; asleep until the next request: {}", kinds.join(", ")),
+        };
+        term::out(&format!("Jobs     {up} up of {}{others}{asleep}", own.len()));
     }
     if let Some(kept) = kept {
         term::out(&format!("Keeps    {}", crate::releases::history::numbers(&kept)));

@@ -79,7 +79,13 @@ fn print(
     }
     let releases = releases()?;
     if jobs.is_empty() {
-        let cause = if app.is_sleeping_preview() { ": it is a preview, asleep until its next request" } else { "" };
+        let cause = if app.is_sleeping_preview() {
+            ": it is a preview, asleep until its next request"
+        } else if app.wake.is_empty() {
+            ""
+        } else {
+            "; it sleeps when idle, and a request starts it"
+        };
         term::note(&format!("{} runs no jobs{cause}", app.name));
     }
     let rows: Vec<Vec<String>> = jobs.iter().map(|job| row(job, &releases)).collect();

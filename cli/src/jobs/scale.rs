@@ -255,6 +255,16 @@ pub(crate) fn counts(controller: &Client, app: &App) -> Result<BTreeMap<ProcessT
     }
 }
 
+/// The process types that wait for a request.
+pub(crate) fn sleeping<'a>(controller: &Client, app: &'a App) -> Result<Vec<&'a str>> {
+    if app.wake.is_empty() {
+        return Ok(Vec::new());
+    }
+    let counts = counts(controller, app)?;
+    let asleep = app.wake.keys().filter(|kind| counts.get(*kind).is_none_or(|count| *count == 0));
+    Ok(asleep.map(ProcessType::as_str).collect())
+}
+
 fn show_scale(context: &Context, controller: &Client, app: &App, release: &Release) -> Result<()> {
     let running = counts(controller, app)?;
     let count = |kind: &ProcessType, spec: &ProcessSpec| match release.artifacts.is_empty() {
@@ -273,7 +283,7 @@ fn show_scale(context: &Context, controller: &Client, app: &App, release: &Relea
             let idle = limit::time(u64::from(wake.idle_s) * 1_000);
             match count {
                 0 => format!("  asleep; a request wakes {}", wake.count),
-                _ => format!("  sleeps after {idle} without a request"),
+                _ => format!("  sleeps after {idle} without a request, unless it has data outside its volumes"),
             }
         });
         term::out(&format!("{kind}={count}{}", note.unwrap_or_default()));

@@ -26,6 +26,8 @@ pub struct Seen {
 pub enum Action {
     /// Scale to this many jobs.
     Wake(u32),
+    /// Find out whether the jobs have data that would be lost, and tell [`Rest::inspected`] with this start of the idle period.
+    Inspect(Instant),
     /// Scale to zero.
     Sleep,
 }
@@ -36,18 +38,31 @@ pub struct Rest {
     seen: Seen,
     /// Start of the current idle period, as far as known.
     since: Instant,
+    inspection: Inspection,
 }
+
+/// The search for data that the jobs have outside their volumes, within one idle period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Inspection {
+    NotBegun,
+    /// It is repeated at this time, unless its answer comes.
+    Awaited(Instant),
+    Clear,
+}
+
+/// The wait for the answer of an inspection.
+const INSPECTION_WAIT: Duration = Duration::from_mins(1);
 
 impl Rest {
     /// Starts tracking at the first poll. Earlier activity is unknown.
     #[must_use]
     pub fn begin(now: Instant, seen: Seen) -> Rest {
-        Rest { seen, since: now }
+        Rest { seen, since: now, inspection: Inspection::NotBegun }
     }
 
-    /// Takes a new sample and returns the action that is due, if any.
+    /// Takes a new sample and returns the action that is due, if any, for jobs whose files may be lost.
     #[must_use]
-    pub fn look(&mut self, now: Instant, wake: &Wake, seen: Seen) -> Option<Action> {
+    pub fn look_without_inspection(&mut self, now: Instant, wake: &Wake, seen: Seen) -> Option<Action> {
         if seen != self.seen || seen.open > 0 || seen.waiting > 0 {
             *self = Rest::begin(now, seen);
         }
@@ -56,6 +71,35 @@ impl Rest {
         }
         let is_idle = now.since(self.since) >= Duration::from_secs(u64::from(wake.idle_s));
         is_idle.then_some(Action::Sleep)
+    }
+
+    /// The same for jobs that sleep only after an inspection.
+    #[must_use]
+    pub fn look(&mut self, now: Instant, wake: &Wake, seen: Seen) -> Option<Action> {
+        let action = self.look_without_inspection(now, wake, seen);
+        if action != Some(Action::Sleep) {
+            return action;
+        }
+        match self.inspection {
+            Inspection::Clear => Some(Action::Sleep),
+            Inspection::Awaited(until) if now < until => None,
+            Inspection::NotBegun | Inspection::Awaited(_) => {
+                self.inspection = Inspection::Awaited(now.after(INSPECTION_WAIT));
+                Some(Action::Inspect(self.since))
+            }
+        }
+    }
+
+    /// Takes the answer for the idle period that began at `since`. Jobs that must stay begin another such period.
+    pub fn inspected(&mut self, now: Instant, since: Instant, may_stop: bool) {
+        if since != self.since {
+            return;
+        }
+        if may_stop {
+            self.inspection = Inspection::Clear;
+        } else {
+            *self = Rest::begin(now, self.seen);
+        }
     }
 }
 
@@ -101,6 +145,24 @@ mod tests {
         let fewer = Seen { requests: 1, ..asked };
         assert_eq!(rest.look(at(960), &WAKE, fewer), None, "a router went, and with it what it had counted");
         assert_eq!(rest.look(at(1_019), &WAKE, fewer), None);
-        assert_eq!(rest.look(at(1_020), &WAKE, fewer), Some(Action::Sleep));
+        assert_eq!(rest.look(at(1_020), &WAKE, fewer), Some(Action::Inspect(at(960))));
+        rest.inspected(at(1_021), at(960), true);
+        assert_eq!(rest.look(at(1_021), &WAKE, fewer), Some(Action::Sleep));
+    }
+
+    #[test]
+    fn rest_sleeps_only_after_a_clear_inspection_of_the_same_idle_period() {
+        let quiet = Seen { count: 1, ..Seen::default() };
+        let mut rest = Rest::begin(at(0), quiet);
+        assert_eq!(rest.look(at(60), &WAKE, quiet), Some(Action::Inspect(at(0))));
+        assert_eq!(rest.look(at(119), &WAKE, quiet), None);
+        assert_eq!(rest.look(at(120), &WAKE, quiet), Some(Action::Inspect(at(0))), "the answer was lost");
+        rest.inspected(at(121), at(0), false);
+        assert_eq!(rest.look(at(180), &WAKE, quiet), None);
+        assert_eq!(rest.look(at(181), &WAKE, quiet), Some(Action::Inspect(at(121))));
+        let asked = Seen { requests: 1, ..quiet };
+        assert_eq!(rest.look(at(182), &WAKE, asked), None);
+        rest.inspected(at(183), at(121), true);
+        assert_eq!(rest.look(at(242), &WAKE, asked), Some(Action::Inspect(at(182))), "the request may have written");
     }
 }

@@ -79,7 +79,7 @@ pub(crate) fn before_stopping(controller: &Controller, app: &App) -> Result<Vec<
     before_scaling(controller, app.id.as_str(), &NewScale { new_processes, ..NewScale::default() })
 }
 
-/// The warnings for a change of counts that stops jobs, at once or when they are idle.
+/// The warnings for a change of counts that stops jobs, or that would stop them when they are idle.
 pub(crate) fn before_scaling(controller: &Controller, app: &str, new: &NewScale) -> Result<Vec<String>, ApiError> {
     let app = controller.app(app)?.value;
     let is_asked = !app.is_system() && app.datastore().is_none();
@@ -99,7 +99,19 @@ pub(crate) fn before_scaling(controller: &Controller, app: &str, new: &NewScale)
     }
     let mut warnings = Vec::new();
     for (job, found) in asked.iter().zip(of_jobs(controller, &asked)) {
+        let kind = job.0;
+        let up = running.iter().filter(|job| job.process_type == *kind && job.state == "up").count();
         match found {
+            Ok(found) if new.new_processes[kind] as usize >= up => {
+                let strays = deployment::strays((next.1, next.2), *job, &found, &[]);
+                warnings.extend(strays.into_iter().map(|deployment::Stray { what, command, then }| {
+                    format!(
+                        "warning: {kind} does not fall asleep, because it has written {what}, outside any volume\n  \
+                         to keep these files and let it sleep: `slipway {command} --app {}`{then}",
+                        app.name
+                    )
+                }));
+            }
             Ok(found) => warnings.extend(deployment::stray_data(next, *job, &found, &[])),
             Err(unknown) => warnings.push(unknown),
         }

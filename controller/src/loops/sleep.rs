@@ -2,11 +2,12 @@
 //!
 //! Every controller runs it; concurrent identical changes are applied once.
 
+mod inspector;
 mod previews;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
 use api::discovery::{LOADS, Load};
@@ -37,6 +38,8 @@ enum Message {
     Formations(TableEvent<()>),
     Loads(TableEvent<Load>),
     Elected(Leading),
+    /// Whether the jobs may stop.
+    Inspected(Box<inspector::Question>, bool),
 }
 
 struct Sleeper {
@@ -48,6 +51,7 @@ struct Sleeper {
     /// changes, only a waiting request is a reason to read it again.
     asleep: BTreeMap<String, Vec<ServiceName>>,
     previews: previews::Previews,
+    inspector: SyncSender<inspector::Question>,
     /// Only the leader follows loads: two that follow the same one would scale twice for it.
     scalers: Option<(Leading, Scalers)>,
     scale_at: Instant,
@@ -70,6 +74,7 @@ pub(crate) fn start(controller: &Arc<Controller>) -> std::io::Result<impl Fn(Lea
         rests: BTreeMap::new(),
         asleep: BTreeMap::new(),
         previews: previews::Previews::default(),
+        inspector: inspector::start(Arc::clone(controller), tell.clone())?,
         scalers: None,
         scale_at: Instant::START,
     };
@@ -112,6 +117,11 @@ impl Sleeper {
             Message::Formations(event) => self.forget_changed(&event),
             Message::Loads(event) => drop(event.apply(&mut self.loads)),
             Message::Elected(leading) => self.scalers = Some((leading, Scalers::default())),
+            Message::Inspected(question, may_stop) => {
+                if let Some(rest) = self.rests.get_mut(&(question.app.id, question.kind)) {
+                    rest.inspected(os::clock::now(), question.since, may_stop);
+                }
+            }
         }
     }
 
@@ -205,6 +215,11 @@ impl Sleeper {
     fn turn(&self, app: &App, kind: &ProcessType, turn: Action) -> Result<(), ApiError> {
         let count = match turn {
             Action::Wake(count) => count,
+            Action::Inspect(since) => {
+                // A question that finds the queue full is asked again.
+                let _ = self.inspector.try_send(inspector::Question { app: app.clone(), kind: kind.clone(), since });
+                return Ok(());
+            }
             // Without a job, its condition would be resolved, although the next visitor meets the same fault.
             Action::Sleep if self.has_trouble(app, kind)? => return Ok(()),
             Action::Sleep => 0,

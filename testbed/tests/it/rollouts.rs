@@ -70,11 +70,18 @@ fn cluster_sleep_hides_neither_a_volume_at_risk_nor_a_crash() {
 
     let _ = app.slipway_here(&["run", "--volume", "data:/data", "--", "touch", "/data/broken"]).ok();
     let _ = app.slipway_here(&["scale", "web=1", "--wake", "--idle", "30s", "--no-wait"]).ok();
+    let keeper = "web: mkdir uploads && echo kept >uploads/a && python3 -m http.server $PORT\n";
+    let keeper = App::from_files(&cluster, "keeper", &[("requirements.txt", ""), ("Procfile", keeper)]);
+    keeper.deploy(&[]);
+    let scaled = keeper.slipway_here(&["scale", "web=1", "--wake", "--idle", "30s"]).to_string();
+    assert!(scaled.contains("does not fall asleep, because it has written uploads to /app/uploads"), "{scaled}");
     // The other app has been idle for less long when it falls asleep.
     let _ = sound.slipway_here(&["scale", "web=1", "--wake", "--idle", "35s"]).ok();
     let is_asleep = |app: &App<'_>| app.slipway_here(&["scale"]).ok().contains("web=0  asleep");
     testkit::wait_until("the sound app to sleep", Duration::from_secs(120), || is_asleep(&sound).then_some(()));
-    assert!(!is_asleep(&app));
+    assert!(!is_asleep(&app) && !is_asleep(&keeper));
+    assert!(keeper.slipway_here(&["info"]).ok().contains("it has written uploads to /app/uploads"));
+    assert!(sound.slipway_here(&["info"]).ok().contains("asleep until the next request: web"));
     assert!(cluster.slipway(&["status"]).to_string().contains("crash_loop"));
 }
 

@@ -87,7 +87,9 @@ fn report(
         let mut parts = parts(controller, app, standbys, &timeouts, &places)?;
         for part in &mut parts {
             let is_reachable = part.hosts.iter().all(|host| present.contains(host));
-            if !has_files || !is_reachable || !matches!(part.kind, PartKind::Jobs { is_service: true }) {
+            let may_sleep = app.wake.keys().any(|kind| kind.as_str() == part.name);
+            let is_asked = matches!(part.kind, PartKind::Jobs { is_service } if is_service || may_sleep);
+            if !has_files || !is_reachable || !is_asked {
                 continue;
             }
             match stray_data::first_of(controller, (app, &part.name), None)? {

@@ -45,7 +45,7 @@ impl Previews {
             let seen = seen(&all, loads);
             let rest =
                 self.rests.entry(app.id.clone()).or_insert(earlier.remove(&app.id).unwrap_or(Rest::begin(now, seen)));
-            let action = rest.look(now, &Wake { count: 1, idle_s: preview.settings.idle_s }, seen);
+            let action = rest.look_without_inspection(now, &Wake { count: 1, idle_s: preview.settings.idle_s }, seen);
             let is_half_asleep = preview.sleep.as_ref().is_some_and(|sleep| !sleep.includes_datastores);
             match action {
                 _ if self.waking.contains_key(&app.id) => is_done = false,
@@ -54,7 +54,7 @@ impl Previews {
                     self.wake(controller, app);
                 }
                 None if !is_half_asleep => {}
-                Some(Action::Sleep) | None => {
+                Some(Action::Sleep | Action::Inspect(_)) | None => {
                     if let Err(error) = sleep::fall_asleep(controller, &app.id) {
                         log::debug!(app:% = app.name, error:% = error; "failed to put a preview to sleep; retrying");
                     }
