@@ -138,7 +138,7 @@ fn of_volume(cluster: &Cluster, part: &Part, copy: Option<StandbyCopy>) -> Estim
         estimate.remedy(format!("volume standby {name} --max-loss 1m"), RemedyAction::Standby, name, 0)
     };
     if copy.is_none() && part.hosts.iter().any(|host| cluster.absent.contains(host)) {
-        return from_backup.because("its host is down already".to_string(), "volume".to_string());
+        return from_backup.because("its host is down already".to_string(), "explain volume_elsewhere".to_string());
     }
     let Some(StandbyCopy { lag_s, lag_max_s, max_loss_s }) = copy else { return automate(from_backup) };
     let Some(lag_s) = lag_s else {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::acme;
-use api::cell::{LEADERS, ONEOFFS};
+use api::cell::{LEADERS, ONEOFFS, VOLUMES};
 use api::discovery::OBSERVERS;
 use api::objects::{ACTIVE_DEPLOYMENTS, LOOP_FAILURES, RESOURCES, SINK_STATES, SINKS};
 use api::overview::{ANSWER_MAX, ClusterStatus, HostClients, Part};
@@ -15,11 +15,11 @@ use api::stack_updates;
 use rpc::{CallError, Client};
 use stdx::IntoTree as _;
 use store_client::{StoreClient, StoreError};
-use types::cell::{FormationSpec, OneOffState};
+use types::cell::{FormationSpec, OneOffState, VolumeHome};
 use types::host::Host;
 use types::resource_operation::{ResourceAction, ResourceOperation};
 use types::route::Route;
-use types::{AppId, Fault, HostId, JobId};
+use types::{AppId, Fault, HostId, JobId, ProcessType};
 
 pub use self::tables::Tables;
 use crate::core::observation::{
@@ -147,6 +147,7 @@ fn objects(
         adding,
         ended_moves: ended.into_iter().filter_map(ended_move).collect(),
         standbys: gaps.allow(&["standby/"], api::standbys::STANDBYS.select(store, |row| Some(row.value)))?,
+        stranded_sleepers: gaps.allow(&["blocked/"], stranded_sleepers(store, tables, &formations, cluster))?,
         tasks: gaps.allow(&["task/"], tasks(store, tables))?,
         domains: gaps.allow(&["certificate/"], domains(store, tables, &routes))?,
         traffic: traffic(clients, &hosts, &routes),
@@ -228,6 +229,40 @@ fn apps(
         }
     }
     Ok(apps)
+}
+
+/// The scheduler reports only jobs that are wanted now.
+fn stranded_sleepers(
+    store: &StoreClient,
+    tables: &Tables,
+    formations: &[Arc<FormationSpec>],
+    cluster: &ClusterStatus,
+) -> Result<BTreeMap<(AppId, ProcessType), HostId>, StoreError> {
+    let absent = cluster.hosts.iter().filter(|host| host.status.is_none()).map(|host| &host.id).into_set();
+    let mut stranded = BTreeMap::new();
+    if absent.is_empty() {
+        return Ok(stranded);
+    }
+    let is_lost = |home: &VolumeHome| !home.each_host && absent.contains(&home.host);
+    let homes = VOLUMES.select(store, |row| is_lost(&row.value).then_some((row.id, row.value.host)))?;
+    let homes = homes.into_iter().into_map();
+    let apps = tables.apps.get(store)?;
+    let apps = apps.iter().map(|app| (&app.id, app)).into_map();
+    for formation in formations {
+        let Some(app) = apps.get(&formation.app).filter(|app| app.release.as_ref() == Some(&formation.release)) else {
+            continue;
+        };
+        for (kind, process) in &formation.processes {
+            let home = process.template.spec.volumes.iter().find_map(|mount| homes.get(mount.volume.as_str()));
+            if let Some(host) = home
+                && process.count == 0
+                && app.wake.contains_key(kind)
+            {
+                stranded.insert((app.id.clone(), kind.clone()), host.clone());
+            }
+        }
+    }
+    Ok(stranded)
 }
 
 /// A router that is frozen or does not start loses its row as an observer.

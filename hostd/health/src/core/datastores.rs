@@ -113,7 +113,7 @@ fn of_datastore(seen: &Observation, objects: &Objects, view: &View) -> Option<Fo
     // Without a user, it is still being provisioned, or is in the trash.
     let users = objects.apps.get(&wanted.app)?.users.iter().filter_map(|id| objects.apps.get(id));
     let users = Vec::from_iter(users.map(|user| user.name.as_str()));
-    let user = if users.len() > 1 { "APP" } else { users.first()? };
+    let user = users.first()?;
     let title = format!("datastore {} of {}", wanted.name, users.join(", "));
     let is_missing = |(slot, _): &(&u8, _)| !view.members.contains_key(*slot);
     let lost = seen.absent_host(|host| wanted.seats.iter().filter(is_missing).any(|(_, slot)| slot.host == *host));

@@ -111,6 +111,8 @@ pub struct Objects {
     pub ended_moves: Vec<EndedMove>,
     /// The standbys of volumes.
     pub standbys: Vec<api::standbys::Standby>,
+    /// The sleeping process types that have a volume on a host that does not answer, with that host.
+    pub stranded_sleepers: BTreeMap<(AppId, ProcessType), HostId>,
     /// The tasks that have a schedule.
     pub tasks: Vec<ScheduledTask>,
     /// The domains that have a certificate, or for which an order has failed.

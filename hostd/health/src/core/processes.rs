@@ -31,6 +31,7 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
         let app = process.split_once('/').and_then(|(name, _)| apps.get(name)).copied();
         scheduling(seen, process, app, condition, report);
     }
+    stranded_sleepers(seen, report);
     match (&seen.objects, &seen.jobs_up) {
         (Some(objects), Some(jobs_up)) => missing_jobs(objects, jobs_up, report),
         _ => report.skip("missing/"),
@@ -50,6 +51,22 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
         {
             report.expire(format!("deployment/{id}"));
         }
+    }
+}
+
+/// Process types that are asleep, and that the next request could not wake.
+fn stranded_sleepers(seen: &Observation, report: &mut Report) {
+    let Some(objects) = &seen.objects else { return };
+    for ((app, process_type), host) in &objects.stranded_sleepers {
+        let id = format!("blocked/{app}/{process_type}");
+        let Some(state) = objects.apps.get(app) else { continue };
+        if report.has(&id) {
+            continue;
+        }
+        let process = format!("{}/{process_type}", state.name);
+        let evidence = format!("{process} is asleep and cannot wake: its volume is on {host}, which does not answer");
+        let subject = objects.subject("process", process, Some(app));
+        add_volume_elsewhere(seen, app, Found::new(id, Fault::VolumeElsewhere, subject, Critical, &evidence), report);
     }
 }
 
@@ -181,7 +198,12 @@ fn add_volume_elsewhere(seen: &Observation, app: &AppId, found: Found, report: &
             let words =
                 || found.condition.evidence.split(|letter: char| letter.is_whitespace() || ",;:()".contains(letter));
             let lost = seen.absent_host(|host| words().any(|word| word == host.as_str()));
-            report.add(found.follows_loss_of(lost));
+            let Some(host) = lost else { return report.add(found) };
+            let next = format!(
+                "bring {host} back; if it is lost, `slipway volume restore NAME --from-backup --app {}` uses the latest backup",
+                objects.apps[app].name
+            );
+            report.add(found.next(next).follows_loss_of(lost));
         }
     }
 }

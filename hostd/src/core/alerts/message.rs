@@ -122,7 +122,7 @@ pub(crate) fn resolution(destination: &str, condition: &Condition, at_ms: u64) -
         severity: None,
         title: line(&format!("RESOLVED: {subject}: {code}"), TITLE_BYTES_MAX),
         text: format!(
-            "This problem has ended: {evidence}\n\nSince: {}\nResolved: {}",
+            "This problem has ended. It was reported as: {evidence}\n\nSince: {}\nResolved: {}",
             timestamp(*since_ms),
             timestamp(at_ms)
         ),

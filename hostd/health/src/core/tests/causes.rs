@@ -250,6 +250,17 @@ fn lost_host_is_one_finding_and_a_standby_is_the_first_advice() {
 }
 
 #[test]
+fn sleeping_app_whose_volume_is_on_a_lost_host_is_named_before_any_visit() {
+    let mut seen = healthy();
+    seen.cluster.hosts[1].status = None;
+    objects(&mut seen).stranded_sleepers.insert((id(SHOP), id("web")), id("two"));
+    let all = check(&seen).merge(Vec::new());
+    let found = all.iter().find(|condition| condition.code == Fault::VolumeElsewhere).unwrap();
+    assert_eq!((found.subject.name.as_str(), found.cause.as_deref()), ("shop/web", Some("host/two/absent")));
+    assert!(found.next.contains("--from-backup"), "{found:?}");
+}
+
+#[test]
 fn standby_with_a_backlog_is_a_condition_and_a_starting_member_says_what_it_waits_for() {
     fn report(seen: &mut Observation, slot: u8) -> &mut types::datastore::Report {
         &mut objects(seen).datastores[0].members.get_mut(&slot).unwrap().report
