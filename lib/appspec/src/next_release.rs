@@ -15,7 +15,7 @@ use types::job::{CheckKind, HealthCheck, Resources};
 use types::listening::ranked_ports;
 use types::move_in::url::{leads_to, redirect, stays_moved};
 use types::process::{Overrides, normal_path, volume_name};
-use types::provider::{Resource, with_new_login};
+use types::provider::{Resource, with_new_logins};
 use types::{ApiError, Fault, ProcessType};
 
 use api::controller::NewRelease;
@@ -145,9 +145,10 @@ fn with_current_credentials(resources: &[Resource], to: &Map) -> Map {
         if !is_rotated {
             continue;
         }
+        let mut logins = with_new_logins(&old, &resource.env, &env);
         for (name, value) in &mut env {
             let own = resource.env.get(name).filter(|new| !is_same_server(value, new));
-            if let Some(new) = own.cloned().or_else(|| with_new_login(&old, &resource.env, value)) {
+            if let Some(new) = own.cloned().or_else(|| logins.remove(name)) {
                 *value = new;
             }
         }

@@ -1,5 +1,6 @@
 //! Resources, such as databases, and the providers that provision them for apps.
 
+use alloc::borrow::ToOwned as _;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -81,10 +82,37 @@ fn internal_login(url: &str) -> Option<(&str, &str)> {
     login.split_once(':').filter(|(_, password)| server.contains(".internal:") && password.len() >= PASSWORD_BYTES_MIN)
 }
 
+/// The variables of `env` that have a login of a resource's `old` variables, with the new login. A user name in a variable of its own
+/// follows the password that is named like it, as `DB_USERNAME` does `DB_PASSWORD`.
+#[must_use]
+pub fn with_new_logins(old: &Map, new: &Map, env: &Map) -> Map {
+    let mut changed = Map::new();
+    for (name, value) in env {
+        if let Some(renewed) = with_new_login(old, new, value) {
+            changed.insert(name.clone(), renewed);
+        }
+    }
+    let stem = |name: &str, words: &[&str]| {
+        let name = name.to_ascii_uppercase();
+        words.iter().find_map(|word| Some(name[..name.rfind(word)?].to_owned()))
+    };
+    for (source, url) in old {
+        let new_login = new.get(source).and_then(|url| internal_login(url));
+        let (Some((old_user, old_password)), Some((user, _))) = (internal_login(url), new_login) else { continue };
+        let passwords = env.iter().filter(|(_, value)| *value == old_password);
+        let stems = Vec::from_iter(passwords.filter_map(|(name, _)| stem(name, &["PASS", "PWD"])));
+        for (name, _) in env.iter().filter(|(_, value)| *value == old_user) {
+            if stem(name, &["USER", "UID", "LOGIN"]).is_some_and(|stem| stems.contains(&stem)) {
+                changed.insert(name.clone(), user.into());
+            }
+        }
+    }
+    changed
+}
+
 /// A text that has a login of a resource's `old` variables, with the new login. That is a URL with the same login and server, such as
 /// that of another database there, or a connection string of any form with the password of a built-in datastore.
-#[must_use]
-pub fn with_new_login(old: &Map, new: &Map, text: &str) -> Option<String> {
+fn with_new_login(old: &Map, new: &Map, text: &str) -> Option<String> {
     if let Some(own) = authority(text)
         && let Some((source, _)) = old.iter().find(|(_, old)| authority(old) == Some(own))
     {

@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use types::app::Map;
-use types::provider::with_new_login;
+use types::provider::with_new_logins;
 
 use crate::limits::DESCRIPTION_BYTES_MAX;
 
@@ -34,10 +34,11 @@ impl Edit<'_> {
             Edit::Set(resource) => env.extend(resource.clone()),
             Edit::Unset(resource) => env.retain(|name, value| resource.get(name) != Some(value)),
             Edit::Replace { old, new } => {
+                let mut logins = with_new_logins(old, new, &env);
                 for (name, value) in &mut env {
                     if let Some(replacement) = replacement(old, new, name, value) {
                         value.clone_from(replacement);
-                    } else if let Some(derived) = with_new_login(old, new, value) {
+                    } else if let Some(derived) = logins.remove(name) {
                         *value = derived;
                     }
                 }
@@ -116,6 +117,18 @@ mod tests {
                 format!("{user}:{password}@tcp(db:3306)/app"),
             ];
             (map(&[("URL", &url)]), Map::from_iter(('A'..).map(String::from).zip(forms)))
+        };
+        let ((old, before), (new, after)) = (env("u1", "0123456789abcdef"), env("u2", "fedcba9876543210"));
+        assert_eq!(Edit::Replace { old: &old, new: &new }.apply(&before), after);
+    }
+
+    #[test]
+    fn replace_follows_a_user_name_that_is_named_like_the_password() {
+        let env = |user: &str, password: &str| {
+            let url = format!("mysql://{user}:{password}@leader.db.internal:3306/app");
+            let others = [("CACHE_USER", "u1"), ("CACHE_PASSWORD", "another"), ("DB_NAME", "u1")];
+            let own = [("DB_USERNAME", user), ("DB_PASSWORD", password), ("wp_user", user), ("wp_pwd", password)];
+            (map(&[("URL", &url)]), map(&[&others[..], &own].concat()))
         };
         let ((old, before), (new, after)) = (env("u1", "0123456789abcdef"), env("u2", "fedcba9876543210"));
         assert_eq!(Edit::Replace { old: &old, new: &new }.apply(&before), after);

@@ -1,15 +1,14 @@
 //! The config variables of a restored release, whose resources may have been given new credentials since its backup.
 
 use types::app::Map;
-use types::provider::{Resource, with_new_login};
+use types::provider::{Resource, with_new_logins};
 
 /// Replace each value of a resource as it was `saved` by the value that it has in `current`. The app may use it under any name.
 pub(crate) fn renewed<'a>(env: &Map, saved: impl IntoIterator<Item = &'a Resource>, current: &[Resource]) -> Map {
     let mut renewed = env.clone();
     for old in saved {
         let Some(new) = current.iter().find(|new| new.id == old.id) else { continue };
-        let derived = |(name, url): (&String, &String)| Some((name.clone(), with_new_login(&old.env, &new.env, url)?));
-        renewed.extend(env.iter().filter_map(derived));
+        renewed.extend(with_new_logins(&old.env, &new.env, env));
         for (name, old_value) in &old.env {
             let Some(new_value) = new.env.get(name) else { continue };
             // A short value, such as a user name, may equal an unrelated variable by chance.
