@@ -36,6 +36,7 @@ mod server;
 mod session;
 mod standby;
 mod stream;
+mod traces;
 
 use link::Downlinks;
 use primary::Primary;
@@ -318,6 +319,9 @@ impl Appliance for Mysql {
     }
 
     fn inspect(&mut self, tool: Tool) -> Result<Rows> {
+        if tool == Tool::ClearTraces {
+            return traces::clear(&mut self.server);
+        }
         self.server.query(match tool {
             Tool::Summary => include_str!("mysql/summary.sql"),
             Tool::Metrics => include_str!("mysql/metrics.sql"),

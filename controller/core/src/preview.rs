@@ -159,6 +159,8 @@ pub fn inherited(settings: &PreviewSettings, is_untrusted: bool, parent: &Map, r
             || (is_instruction(name) && !is_untrusted && !may_hold_secret(&parent[name], parent))
     };
     let passwords = Vec::from_iter(resources.values().filter_map(|value| types::secret::password(value)));
+    let servers = resources.values().filter_map(|url| url.rsplit_once('@')?.1.split([':', '/']).next());
+    let servers = Vec::from_iter(servers.filter(|server| server.ends_with(".internal")));
     let mut env = Map::new();
     let mut notes = Vec::new();
     let renamed = marked(settings).filter(|(name, source)| name != source);
@@ -168,6 +170,7 @@ pub fn inherited(settings: &PreviewSettings, is_untrusted: bool, parent: &Map, r
     {
         if resources.contains_key(name)
             || passwords.iter().any(|password| !password.is_empty() && value.contains(password))
+            || servers.iter().any(|server| value.contains(server))
         {
             notes.push(format!("{name} is not inherited, because it leads to a resource of the parent"));
         } else {

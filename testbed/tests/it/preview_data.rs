@@ -105,9 +105,11 @@ fn cluster_preview_forks_every_engine_from_backups() {
 #[ignore = "slow: `script/test --all` runs it"]
 fn cluster_scrubbed_preview_has_no_original_value() {
     let cluster = &Cluster::start(Options::default());
-    cluster.load_layers(&["postgresql-18"]);
+    cluster.load_layers(&["postgresql-18", "mysql", "redis"]);
     let app = App::from_files(cluster, "shop", &[("index.html", "main")]);
-    let _ = app.slipway_here(&["resource", "add", "postgres"]).ok();
+    for engine in ["postgres", "mysql", "redis"] {
+        let _ = app.slipway_here(&["resource", "add", engine]).ok();
+    }
     let _ = app.slipway_here(&["env", "set", "SLIPWAY_PACKAGES=postgresql-client"]).ok();
     app.deploy(&[]);
     let data = "create table cards as select 'original' || n as number, n % 3 as kind from generate_series(1, 500) n;
@@ -117,6 +119,13 @@ fn cluster_scrubbed_preview_has_no_original_value() {
         \\c archive
         create table cards as select 'original' as number;";
     POSTGRES.send(cluster, "shop", data);
+    let data = "create database app_old; create table app_old.cards (number varchar(20) primary key);
+        insert into app_old.cards values ('original');
+        create table cards (number varchar(20) references app_old.cards (number)) with system versioning;
+        insert into cards values ('original'); update cards set number = null;";
+    MYSQL.send(cluster, "shop", data);
+    REDIS.send(cluster, "shop", "set own kept\nselect 3\nset card original");
+    let _ = app.slipway_here(&["redis", "fork"]).ok();
     let _ = app.slipway_here(&["previews", "on", "--fork", "--scrub", "psql $DATABASE_URL -c 'truncate cards'"]).ok();
     let (_, preview) = push_branch(cluster, &app, "try", &[]);
     let read =
@@ -126,6 +135,17 @@ fn cluster_scrubbed_preview_has_no_original_value() {
         select 'original' from pg_tables where tablename = 'cards';";
     assert!(POSTGRES.send(cluster, "shop", read).matches("original").count() > 600);
     assert_eq!(POSTGRES.send(cluster, &preview, read), "");
+    let read = "select number from cards for system_time all where number is not null; show tables from app_old;";
+    assert_eq!(["shop", &preview].map(|app| MYSQL.send(cluster, app, read)), ["original cards", ""]);
+    for (command, in_preview) in
+        [(&["redis", "--resource", "REDIS", "cli"][..], "kept OK"), (&["redis", "--resource", "FORK", "cli"][..], "OK")]
+    {
+        let read = |app| Console { command, ..REDIS }.send(cluster, app, "get own\nselect 3\nget card");
+        assert_eq!(["shop", &preview].map(read), ["kept OK original", in_preview]);
+    }
+    let mut load = cluster.command(&cluster.binary());
+    let loaded = shell::run_with_input(load.args(["--app", &preview, "mysql", "restore", "--yes"]), b"select 1;");
+    assert!(loaded.code == 0 && !loaded.stderr.contains("undo:"), "{loaded}");
 }
 
 #[test]

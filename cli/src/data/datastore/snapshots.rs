@@ -133,6 +133,10 @@ impl Chosen<'_> {
         if undo.no_backup {
             return Ok(None);
         }
+        if self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?.view.wanted.temporary {
+            term::note("a preview's data has no backups to return to; `slipway previews reset BRANCH` replaces it");
+            return Ok(None);
+        }
         let advice = "the data was not backed up, so nothing was changed; --no-backup continues without a backup";
         let created = self.back_up_for_undo().inspect_err(|_| term::note(advice))?;
         Ok(end_times(&created).next())

@@ -68,3 +68,10 @@ fn certificates_are_limited_within_any_week() {
     assert_eq!(take_certificate(&full, WEEK_MS - 1), None);
     assert_eq!(take_certificate(&take_certificate(&full, WEEK_MS).unwrap(), WEEK_MS), None);
 }
+
+#[test]
+fn name_of_a_parents_server_is_not_inherited() {
+    let settings = PreviewSettings { inherit: ["DB_HOST".into()].into(), ..PreviewSettings::default() };
+    let resources = map(&[("MYSQL_URL", "mysql://u1:secret@leader.mysql-1.internal:3306/app")]);
+    assert_eq!(inherited(&settings, false, &map(&[("DB_HOST", "leader.mysql-1.internal")]), &resources).0, Map::new());
+}

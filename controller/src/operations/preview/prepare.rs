@@ -10,13 +10,12 @@ use api::objects::PROVIDERS;
 use controller_core::{preview as core, validate};
 use stdx::IntoTree as _;
 use types::app::{App, Map, Release};
-use types::datastore::Kind;
 use types::job::{JobSpec, VolumeMount};
 use types::preview::{Preview, PreviewPhase};
 use types::{ApiError, AppId, Code, Fault, ReleaseId, VolumeName};
 
 use super::project;
-use super::steps::{self, Model};
+use super::steps::{self, Model, SPARE_FORK, is_beyond_scrub};
 use crate::changes::datastores::preview::{self as datastores, Content};
 use crate::changes::datastores::tool;
 use crate::changes::previews::sleep;
@@ -56,17 +55,18 @@ pub(super) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     finish(controller, id, PreviewPhase::Ready, &notes)
 }
 
-/// Remove the original values that PostgreSQL has outside the scrubbed tables. Returns a note on the databases that this emptied.
+/// Remove the original values that datastores have outside the scrubbed data. Returns a note on the databases that this emptied.
 fn clear_traces(controller: &Controller, id: &AppId) -> Result<Option<String>, ApiError> {
     let mut emptied = Vec::new();
-    for view in previews::datastores(&controller.store, id)?.iter().filter(|view| view.wanted.kind == Kind::Postgres) {
+    for view in &previews::datastores(&controller.store, id)? {
         let name = &view.wanted.name;
         let not_ready = || ApiError::retryable(Code::Unavailable, format!("{name} has no primary"));
         let rows = tool::run(controller, view, view.serving().ok_or_else(not_ready)?, Tool::ClearTraces, Map::new())?;
         // The cause may quote data. A member that has restarted, or that an older version runs, gives no result.
         let failed = |why: String| ApiError {
             retryable: why == tool::NO_RESULT,
-            ..Fault::DatastoreFailed.error(format!("the statistics and views of {name} could not be scrubbed"))
+            ..Fault::DatastoreFailed
+                .error(format!("the original values that {name} has outside its scrubbed data could not be removed"))
         };
         emptied.extend(rows.map_err(failed)?.rows.concat());
     }
@@ -119,6 +119,11 @@ fn configure(controller: &Controller, app: &App, preview: &Preview, source: Opti
             notes.push(format!("resource {:.8} has no copy, because its provider is external", resource.id.as_str()));
             continue;
         };
+        let mut content = content;
+        if source.is_some() && is_beyond_scrub(controller, &preview.settings, model, resource)? {
+            notes.push(format!("resource {:.8} is empty, because it is {SPARE_FORK}", resource.id.as_str()));
+            content = Content::Empty;
+        }
         let (own, pending) = datastores::provide(controller, app, (&provider, resource), content)?;
         pending.iter().try_for_each(|pending| steps::copy(controller, pending))?;
         env.extend(core::with_aliases(&model.env(), &resource.env, &own));

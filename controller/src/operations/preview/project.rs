@@ -14,7 +14,7 @@ use types::preview::Preview;
 use types::provider::Resource;
 use types::{ApiError, Fault, VolumeName};
 
-use super::steps::{self, Model};
+use super::steps::{self, Model, SPARE_FORK, is_beyond_scrub};
 use crate::changes::datastores::preview::{self as datastores, Content};
 use crate::changes::previews::service;
 use crate::changes::releases;
@@ -104,6 +104,12 @@ pub(super) fn fork(controller: &Controller, group: &App, preview: &Preview, sour
                 empty.push(format!("the datastore of {service}"));
                 continue;
             };
+            if is_beyond_scrub(controller, &preview.settings, model, resource)? {
+                forked
+                    .notes
+                    .push(format!("resource {:.8} has no copy, because it is {SPARE_FORK}", resource.id.as_str()));
+                continue;
+            }
             let app = counterpart(controller, group, service, &model.app)?;
             let (env, pending) = datastores::provide(controller, &app, (&provider, resource), Content::Fork)?;
             pending.iter().try_for_each(|pending| steps::copy(controller, pending))?;

@@ -89,6 +89,28 @@ pub(super) fn copy(controller: &Controller, pending: &PendingCopy) -> Result<(),
     Err(ApiError::retryable(Code::Unavailable, format!("host {host} disconnected during the fork of a volume")))
 }
 
+/// See [`is_beyond_scrub`].
+pub(super) const SPARE_FORK: &str = "a spare fork of another, which a scrub command would leave as it is";
+
+/// Whether a datastore has a second copy of data that is to be scrubbed: it is a fork beside another datastore of its engine, and no
+/// other variable than its own leads to it.
+pub(super) fn is_beyond_scrub(
+    controller: &Controller,
+    settings: &types::preview::PreviewSettings,
+    model: &Model,
+    resource: &types::provider::Resource,
+) -> Result<bool, ApiError> {
+    if settings.scrub.is_empty() {
+        return Ok(false);
+    }
+    let Some(view) = api::datastore::view(&controller.store, resource.id.as_str())? else { return Ok(false) };
+    let is_fork = matches!(view.wanted.source, types::datastore::Source::Fork(_)) && view.wanted.alias.is_some();
+    let has_other = model.resources.iter().any(|other| other.provider == resource.provider && other.id != resource.id);
+    let is_own_url = |value: &String| value.contains("://") && resource.env.values().any(|own| own == value);
+    let is_in_use = model.env().iter().any(|(name, value)| is_own_url(value) && !resource.env.contains_key(name));
+    Ok(is_fork && has_other && !is_in_use)
+}
+
 /// The job of a scrub command, without volumes.
 pub(super) fn command_job(app: &App, release: &Release, artifacts: &[Artifact], command: &str) -> JobSpec {
     // A slug's launcher runs one argument in a shell.
