@@ -19,7 +19,7 @@ use types::datastore::{Kind, Lsn, Position, View};
 use crate::appliance::{Appliance, Scrubbed};
 use crate::archive::Archive;
 use crate::error::{Error, Result, Tried as _, refused};
-use crate::limits::{FOLLOWER_SILENCE_MAX, UPSTREAM_SILENCE_MAX};
+use crate::limits::{FOLLOWER_SILENCE_MAX, PEER_TIMEOUT, UPSTREAM_SILENCE_MAX};
 use crate::peers;
 use crate::program::{Program, signal_all_in};
 use crate::site::{self, Site};
@@ -118,6 +118,20 @@ fn save_command(site: &Site, file: &Path) -> Command {
 fn unpack(content: &mut dyn Read, dir: &Path) -> Result<()> {
     let file = std::fs::File::create(dir.join(FIRST_LOG));
     file.and_then(|mut file| std::io::copy(content, &mut file)).map(drop).tried("unpack the backup")
+}
+
+/// Empty the databases besides the one of the app's URL, and the slow log, which quotes commands. Returns the names of the former.
+fn clear_traces(client: &Client) -> Result<Rows> {
+    let mut connection = client.connect()?;
+    let keyspace = connection.call("INFO keyspace")?;
+    let mut rows = Vec::new();
+    for (name, _) in client::fields(&keyspace).filter(|(name, _)| *name != "db0") {
+        connection.call(&format!("SELECT {}", name.trim_start_matches("db")))?;
+        connection.call("FLUSHDB ASYNC")?;
+        rows.push(vec![name.to_owned()]);
+    }
+    connection.call("SLOWLOG RESET")?;
+    Ok(Rows { columns: vec!["database".to_owned()], rows })
 }
 
 /// The memory for keys. The other half is for the child that rewrites the log.
@@ -224,7 +238,7 @@ impl Redis {
             if let Some(Err(error)) = server.as_mut().map(Program::check) {
                 return Err(if let Some(gate) = gate { gate.explain(error) } else { error });
             }
-            Ok(client.call("PING").map_or_else(|error| error.to_string().contains("-BUSY"), |_| true))
+            Ok(client.call("PING").map_or_else(|error| client::is_busy(&error), |_| true))
         })?;
         if let Some(gate) = &self.gate {
             gate.check()?;
@@ -280,6 +294,16 @@ impl Redis {
         import::report(&self.site, &loaded).and(started)
     }
 
+    /// Whether the primary runs a long script, during which it sends no heartbeat. Only one that has its lease is asked, so that a
+    /// dead one does not delay the takeover.
+    fn is_primary_busy(&self) -> bool {
+        let Some(primary) = self.view.as_ref().and_then(|view| view.serving()) else { return false };
+        let socket = peers::connect(&primary.address, REPLICATION_PORT);
+        let reply = client::Connection::new(socket, &self.client.password, PEER_TIMEOUT)
+            .and_then(|mut connection| connection.call("PING"));
+        reply.is_err_and(|error| client::is_busy(&error))
+    }
+
     fn standby_health(&mut self, info: &str) -> Health {
         let is_recent =
             |name| field(info, name).parse().is_ok_and(|seconds: u64| seconds <= UPSTREAM_SILENCE_MAX.as_secs());
@@ -288,7 +312,8 @@ impl Redis {
         if is_receiving || number(info, "loading") == 1 {
             return Health::default();
         }
-        let streams = field(info, "master_link_status") == "up" && is_recent("master_last_io_seconds_ago");
+        let streams = field(info, "master_link_status") == "up"
+            && (is_recent("master_last_io_seconds_ago") || self.is_primary_busy());
         if streams {
             self.position =
                 Position { epoch: 0, timeline: self.state().0, lsn: Lsn(number(info, "slave_repl_offset")) };
@@ -494,6 +519,7 @@ impl Appliance for Redis {
                 "keyspace_misses",
                 "evicted_keys",
             ],
+            Tool::ClearTraces => return clear_traces(&self.client),
             _ => return Err(Error::Unsupported("provide that report")),
         };
         let all = self.client.call("INFO")?;

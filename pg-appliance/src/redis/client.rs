@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::error::{Result, Tried as _, refused};
+use crate::error::{Error, Result, Tried as _, refused};
 use crate::limits::WATCHDOG;
 use crate::site::Site;
 
@@ -62,6 +62,11 @@ impl Connection {
         let reply = exchange().tried("query Redis")?;
         if reply.starts_with('-') { Err(refused("Redis", reply)) } else { Ok(reply) }
     }
+}
+
+/// Whether the server has refused a command because a long script runs.
+pub(super) fn is_busy(error: &Error) -> bool {
+    matches!(error, Error::Refused { said, .. } if said.starts_with("-BUSY"))
 }
 
 /// The names and values in a reply to `INFO`.

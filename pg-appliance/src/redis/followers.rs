@@ -8,9 +8,9 @@ use os::signal::Shutdown;
 use types::datastore::{Lsn, MemberId, View};
 
 use super::REPLICATION_PORT;
-use super::client::{Client, Connection, field, number};
+use super::client::{Client, Connection, field, is_busy, number};
 use super::gate::Gate;
-use crate::error::{Error, Result, Tried as _};
+use crate::error::{Result, Tried as _};
 use crate::limits::{FOLLOWER_SILENCE_MAX, HEALTH_CHECK_INTERVAL, HURRY_EVERY, PEER_TIMEOUT};
 use crate::peers;
 use crate::site::Site;
@@ -115,7 +115,7 @@ impl Check {
             match own.call("INFO replication stats") {
                 Ok(info) => sample = Sample::of(&info),
                 // A long script runs, and no other command does. Clients must be able to log in and kill it.
-                Err(Error::Refused { said, .. }) if said.starts_with("-BUSY") => {}
+                Err(error) if is_busy(&error) => {}
                 Err(error) => return Err(error),
             }
             while os::clock::now().since(began) < FOLLOWER_SILENCE_MAX {

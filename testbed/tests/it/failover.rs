@@ -141,6 +141,10 @@ fn cluster_fails_redis_and_mariadb_over_when_their_host_loses_power() {
 fn cluster_fails_redis_and_mariadb_over_at_every_fault() {
     let mut hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
     failover::deploy_shop(&hosts.hosts[0], &["redis", "mysql"]);
+    // A script sends no heartbeat for longer than a stranded sync waits. A failover would end its connection.
+    let script = "local start = redis.call('time')[1]; redis.call('incr', 'runs'); \
+                  while redis.call('time')[1] - start < 25 do end; return redis.call('get', 'runs')";
+    assert_eq!(hosts.hosts[0].slipway(&["--app", "shop", "redis", "cli", "--", "eval", script, "0"]).ok().trim(), "1");
     engines::run(&mut hosts, 4, &engines::FAULTS[1..], 1);
 }
 

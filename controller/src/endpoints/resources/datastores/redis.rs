@@ -16,7 +16,8 @@ pub(super) fn check_memory(controller: &Controller, view: &View, settings: &Map)
     };
     let bytes = controller_core::datastore::memory(text)?;
     let policy = settings.get("maxmemory_policy").or(view.wanted.settings.get("maxmemory_policy"));
-    let is_lowered = primary.report.findings.activity.as_ref().is_some_and(|activity| bytes < activity.memory_bytes);
+    // A server that has just started has not reported its memory yet.
+    let is_lowered = primary.report.findings.activity.as_ref().is_none_or(|activity| bytes < activity.memory_bytes);
     if !is_lowered || policy.is_some_and(|policy| policy.starts_with("allkeys") || policy.starts_with("volatile")) {
         return Ok(());
     }
