@@ -273,3 +273,21 @@ fn cluster_mysql_is_a_whole_datastore() {
     database.until(&host, View::is_settled);
     Server { host: &host, command: "mysql", name: "MYSQL" }.wait_for("select * from kept", "last write");
 }
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_mysql_dump_with_a_large_blob_loads_after_the_advised_settings() {
+    let host = start("mysql");
+    let mysql = Server { host: &host, command: "mysql", name: "MYSQL" };
+    mysql.ok("slipway resource add mysql");
+    let size = "select length(content) from files;";
+    assert_eq!(
+        mysql.read(&format!("create table files as select repeat(x'ff', 20000000) content; {size}")),
+        "20000000"
+    );
+    let refused = mysql.shell("db dump >large.sql; db restore --no-backup <large.sql").failed();
+    assert_eq!(mysql.read(size), "20000000");
+    mysql.ok(refused.split('`').nth(1).unwrap_or_else(|| panic!("no advice in:\n{refused}")));
+    mysql.ok("db console -- -e 'drop table files'; db restore --no-backup <large.sql");
+    assert_eq!(mysql.read(size), "20000000");
+}

@@ -2,6 +2,20 @@
 # Load a dump from standard input. DDL is not transactional, so the whole file is received and checked first.
 fail() { echo "$*" >&2 && exit 1; }
 
+# A dump has each row on one line, and a BLOB takes twice its size there.
+check_longest_row() {
+    local mb packet_mb session_mb
+    mb=$(($(wc -L </tmp/dump.sql) >> 20))
+    ((mb > 0)) || return 0
+    read -r packet_mb session_mb < <(mariadb --defaults-file=/tmp/login.cnf --skip-column-names \
+        --execute 'select @@max_allowed_packet >> 20, @@max_session_mem_used >> 20') || return 0
+    local settings=()
+    ((mb < packet_mb)) || settings+=("max_allowed_packet=$((mb + 4))MB")
+    ((mb * 4 < session_mb)) || settings+=("memory=$(((mb + 1) * 24))MB")
+    ((${#settings[@]} == 0)) ||
+        fail "the dump has a statement of $mb MB; nothing was changed. To load it, first run \`slipway mysql set ${settings[*]}\`"
+}
+
 load() {
     export LC_ALL=C
     gzip -dcf >/tmp/dump.sql || fail 'the file could not be read; nothing was changed'
@@ -11,6 +25,7 @@ load() {
     if head -n 5 /tmp/dump.sql | grep -aqE '^-- (MySQL|MariaDB) dump'; then
         tail -n 5 /tmp/dump.sql | grep -aq '^-- Dump completed' ||
             fail 'the dump is incomplete: it does not end with "-- Dump completed"; nothing was changed'
+        check_longest_row
         # A dump that names no collation means general_ci, which is not the default here.
         start+=", character_set_collations = ''"
     fi
