@@ -4,7 +4,11 @@ use std::fs;
 use std::io::{BufRead, Read};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Component, Path};
+use std::time::Duration;
 
+use nix::fcntl::AT_FDCWD;
+use nix::sys::stat::{UtimensatFlags, utimensat};
+use nix::sys::time::TimeSpec;
 use types::git_url::GitUrl;
 use types::stack::{BuildRequest, GIT_LOGINS, GIT_ORIGIN};
 
@@ -37,7 +41,8 @@ pub(crate) fn request(input: &mut dyn BufRead) -> Result<BuildRequest, Failure> 
     serde_json::from_slice(&line).map_err(|error| bad(format!("is not a line of JSON: {error}")))
 }
 
-/// Unpack an archive of the app's source or of a buildpack.
+/// Unpack an archive of the app's source or of a buildpack. All files get the present time: build tools take a file with a known
+/// time for unchanged, and the commits of one rebase have the same time.
 pub(crate) fn unpack(input: &mut dyn Read, into: &Path, bytes_max: u64) -> Result<Source, Failure> {
     let bad = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => Failure::io("unpack into", into, &error),
@@ -52,6 +57,7 @@ pub(crate) fn unpack(input: &mut dyn Read, into: &Path, bytes_max: u64) -> Resul
     archive.set_unpack_xattrs(false);
     let mut source = Source::default();
     let mut entries = 0;
+    let now = TimeSpec::from_duration(Duration::from_millis(os::clock::wall().unix_millis()));
     for entry in archive.entries().map_err(bad)? {
         let mut entry = entry.map_err(bad)?;
         entries += 1;
@@ -75,6 +81,8 @@ pub(crate) fn unpack(input: &mut dyn Read, into: &Path, bytes_max: u64) -> Resul
             return Err(Failure::new(FailureCode::BadRequest, what, "remove it from the repository"));
         }
         if !kind.is_dir() {
+            utimensat(AT_FDCWD, &into.join(&path), &now, &now, UtimensatFlags::NoFollowSymlink)
+                .map_err(|errno| bad(errno.into()))?;
             let name = path.to_string_lossy();
             source.names.push(name.strip_prefix("./").unwrap_or(&name).to_owned());
         }
@@ -212,4 +220,26 @@ pub(crate) fn check_pointers(build: &Path, names: &[String]) -> Result<(), Failu
         format!("Git LFS is not supported, but stores {} of the app's files, including {first}", 1 + pointers.count());
     let todo = "move them out of Git LFS: git lfs migrate export --include='*'; or add them to .slugignore";
     Err(Failure::new(FailureCode::SourceIncomplete, what, todo))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_get_one_time_that_is_not_their_commits() {
+        let mut archive = tar::Builder::new(Vec::new());
+        for name in ["first", "second"] {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(0);
+            header.set_mode(0o644);
+            header.set_mtime(1_000);
+            archive.append_data(&mut header, name, std::io::empty()).unwrap();
+        }
+        let dir = testkit::TempDir::new("source");
+        let before = std::time::UNIX_EPOCH + Duration::from_millis(os::clock::wall().unix_millis());
+        unpack(&mut archive.into_inner().unwrap().as_slice(), dir.path(), 1).unwrap();
+        let times = ["first", "second"].map(|name| dir.path().join(name).metadata().unwrap().modified().unwrap());
+        assert!(times[0] >= before && times[0] == times[1], "{times:?}");
+    }
 }

@@ -58,9 +58,11 @@ fn root_bootsnap_compiles_the_gems_into_the_directory_that_the_app_reads() {
         ),
         ("own/bootsnap", "Dir.mkdir(dir = ENV['BOOTSNAP_CACHE_DIR']); File.write(dir + '/asked', ARGV.join(' '))"),
         ("Procfile", "worker: sleep 1"),
+        ("Rakefile", "raise 'broken'"),
     ];
     let bench = Bench::new();
     let built = bench.build(app(&files).path(), &request(&[]));
+    assert!(built.told.contains("no assets are compiled, because the Rakefile does not load"), "{}", built.told);
     assert_eq!(bench.command(&built, &["cat $BOOTSNAP_CACHE_DIR/asked"]).0, "precompile --gemfile");
 }
 

@@ -187,3 +187,31 @@ fn root_go_that_is_newer_than_the_stack_is_named() {
     let outcome = bench.build(app(&files).path(), &request(&[]));
     assert_eq!(outcome.built().process_types["web"], "bin/one");
 }
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn root_package_in_the_repository_is_installed_again_when_it_changes_under_one_version() {
+    if !testkit::root::granted("root_package_in_the_repository_is_installed_again_when_it_changes_under_one_version") {
+        return;
+    }
+    let wheel = r#"mkdir -p wheels own-1.dist-info; echo "print('$0')" >own.py; : >own-1.dist-info/RECORD
+        printf 'Metadata-Version: 2.1\nName: own\nVersion: 1\n' >own-1.dist-info/METADATA
+        printf 'Wheel-Version: 1.0\nRoot-Is-Purelib: true\n' >own-1.dist-info/WHEEL
+        python3 -m zipfile -c wheels/own-1-py3-none-any.whl own.py own-1.dist-info; rm -r own*"#;
+    let gem = r#"mkdir -p vendor/cache lib; echo "puts '$0'" >lib/own.rb; tar czf data.tar.gz lib
+        printf '%s\n' '--- !ruby/object:Gem::Specification' 'name: own' 'version: !ruby/object:Gem::Version {version: "1"}' \
+            'summary: a' 'authors: [a]' 'files: [lib/own.rb]' 'specification_version: 4' 'date: 2026-01-01' | gzip >metadata.gz
+        tar cf vendor/cache/own-1.gem metadata.gz data.tar.gz; rm -r lib *.gz"#;
+    for (list, pack, load) in [
+        (("requirements.txt", "--no-index\n--find-links wheels\nown==1\n"), wheel, "python -c 'import own'"),
+        (("Gemfile", "source 'http://127.0.0.1:1'\ngem 'own'\n"), gem, "bundle exec ruby -e 'require %(own)'"),
+    ] {
+        let (bench, source) = (Bench::new(), app(&[list, ("Procfile", "worker: sleep 1")]));
+        for word in ["first", "second"] {
+            let packed = std::process::Command::new("sh").args(["-ec", pack, word]).current_dir(source.path()).status();
+            assert!(packed.unwrap().success());
+            let built = bench.build(source.path(), &request(&[]));
+            assert_eq!(bench.command(&built, &[load]).0.trim(), word, "{}", built.told);
+        }
+    }
+}
