@@ -278,6 +278,8 @@ fn permissions_and_input_are_checked_before_anything_starts() {
         assert_eq!(refusal(start(&deployer, "mine", &new)).code, Code::Forbidden);
     }
     world.client.call(&endpoints::RESOURCE_ATTACH, &["db", shared.resource.as_str(), "theirs"], &()).unwrap();
+    let in_use = refusal(start(&world.client, "mine", &change(ResourceAction::Remove, &shared)));
+    assert!(in_use.message.starts_with("app theirs uses resource"), "{in_use:?}");
     let admin = client(&world, Role::AppAdmin, &["mine"]);
     let postgres = |config| NewResourceOperation { provider: "postgres".into(), ..add(config) };
     let cases = [

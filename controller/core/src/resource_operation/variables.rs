@@ -12,7 +12,7 @@ use crate::limits::DESCRIPTION_BYTES_MAX;
 /// A change of variables, given the resource's variables.
 #[derive(Clone, Copy, Debug)]
 pub enum Edit<'a> {
-    /// Set the variables.
+    /// Set the variables, and renew earlier logins for the same server.
     Set(&'a Map),
     /// Unset the variables, except those that a user has changed.
     Unset(&'a Map),
@@ -31,7 +31,15 @@ impl Edit<'_> {
     pub fn apply(self, env: &Map) -> Map {
         let mut env = env.clone();
         match self {
-            Edit::Set(resource) => env.extend(resource.clone()),
+            Edit::Set(resource) => {
+                // An app that has missed a rotation has the earlier login in its own variables too.
+                let mut old = env.clone();
+                old.retain(|name, url| {
+                    server(url).is_some() && server(url) == resource.get(name).and_then(|new| server(new))
+                });
+                env.extend(with_new_logins(&old, resource, &env));
+                env.extend(resource.clone());
+            }
             Edit::Unset(resource) => env.retain(|name, value| resource.get(name) != Some(value)),
             Edit::Replace { old, new } => {
                 let mut logins = with_new_logins(old, new, &env);
@@ -63,6 +71,10 @@ impl Edit<'_> {
         let start = &text[..text.floor_char_boundary(DESCRIPTION_BYTES_MAX - MORE.len())];
         format!("{}{MORE}", start.rsplit_once(' ').map_or(start, |(names, _)| names))
     }
+}
+
+fn server(url: &str) -> Option<&str> {
+    url.rsplit_once('@')?.1.split(['/', '?']).next()
 }
 
 fn replacement<'a>(old: &Map, new: &'a Map, name: &String, value: &String) -> Option<&'a String> {
@@ -139,6 +151,15 @@ mod tests {
         let new = map(&[("URL", "new")]);
         let after = Edit::Replace { old: &new, new: &new }.apply(&map(&[("OTHER", "1"), ("URL", "old")]));
         assert_eq!(after, map(&[("OTHER", "1"), ("URL", "new")]));
+    }
+
+    #[test]
+    fn set_renews_the_copies_of_a_login_only_for_the_same_server() {
+        let both = |url| map(&[("URL", url), ("COPY", url)]);
+        let (new, elsewhere) = ("db://u2:b@one/app", "db://u1:a@two/app");
+        let resource = map(&[("URL", new)]);
+        assert_eq!(Edit::Set(&resource).apply(&both("db://u1:a@one/app")), both(new));
+        assert_eq!(Edit::Set(&resource).apply(&both(elsewhere)), map(&[("URL", new), ("COPY", elsewhere)]));
     }
 
     #[test]

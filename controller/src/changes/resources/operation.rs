@@ -103,6 +103,32 @@ pub(crate) fn start(
     Ok(operation)
 }
 
+/// Refuse to remove a resource from under another app. A project's file is not asked, because it changes all of its apps together.
+pub(crate) fn check_last_user(
+    controller: &Controller,
+    caller: &Caller,
+    app: &str,
+    new: &NewResourceOperation,
+) -> Result<(), ApiError> {
+    if new.action != ResourceAction::Remove {
+        return Ok(());
+    }
+    let find = || {
+        let provider = resources::find_provider(controller, &new.provider)?;
+        let resource = changes::resources::find_of(controller, &caller.principal, &provider, &new.resource)?.value;
+        changes::resources::check_all(controller, &caller.principal, &resource)?;
+        Ok::<_, ApiError>((controller.app(app)?.value, resource))
+    };
+    // `start` reports these errors, or answers a repeated request.
+    let Ok((app, resource)) = find() else { return Ok(()) };
+    let Some(other) = resource.apps.iter().find(|other| **other != app.id) else { return Ok(()) };
+    let (id, other) = (resource.id.as_str(), controller.app(other.as_str())?.value.name);
+    Err(ApiError::new(Code::Conflict, format!("app {other} uses resource {id:.8} too")).hint(format!(
+        "`slipway resource detach {id:.8} --app {}` takes it from this app alone; to remove it, first detach it from {other}",
+        app.name
+    )))
+}
+
 pub(crate) fn check_fields(new: &NewResourceOperation) -> Result<(), ApiError> {
     let is_add = new.action == ResourceAction::Add;
     if is_add != new.resource.is_empty() {

@@ -27,7 +27,9 @@ pub(crate) fn start(
     call: &Call,
     new: &NewResourceOperation,
 ) -> Result<ResourceOperation, ApiError> {
-    changes::resources::operation::start(controller, &Caller::of(call), call.param(0), new, call.flag("purge"))
+    let caller = Caller::of(call);
+    changes::resources::operation::check_last_user(controller, &caller, call.param(0), new)?;
+    changes::resources::operation::start(controller, &caller, call.param(0), new, call.flag("purge"))
 }
 
 /// `PUT /apps/:app/resource-operations/:operation/finish`
