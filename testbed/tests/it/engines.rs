@@ -225,11 +225,14 @@ fn mysql_fork_is_consistent(mysql: Server<'_>) {
 }
 
 fn mysql_dumps_go_in_and_out(mysql: Server<'_>) {
+    let body = "select length('\nUSE `other`;\nCREATE DATABASE x;\nDEFINER=`a`@`b`\n')";
+    mysql.read(&format!("delimiter //\ncreate procedure lines_of_a_dump() {body}//"));
     mysql.ok("db dump >all.sql; head -n 40 all.sql >cut.sql");
     mysql.read("delete from accounts; drop function two");
     has(&mysql.shell("db restore --no-backup <cut.sql").failed(), "the dump is incomplete");
     let restored = mysql.ok("gzip <all.sql | db restore");
     assert_eq!(mysql.read("select two(), note from accounts where id = 1"), "2 DEFINER=`a`@`b` ☃");
+    assert_eq!(mysql.read("call lines_of_a_dump()"), "49");
     mysql.ok(&undo_in(&restored));
     assert_eq!(mysql.read("select count(*) from accounts"), "0");
     let foreign = mysql.ok(&format!("db restore --no-backup <<'END'\n{FOREIGN_DUMP}\n-- Dump completed\nEND"));
@@ -272,6 +275,17 @@ fn cluster_mysql_is_a_whole_datastore() {
     crash_and_copy(&mut host, &database, "test -f current/database/app/kept.ibd");
     database.until(&host, View::is_settled);
     Server { host: &host, command: "mysql", name: "MYSQL" }.wait_for("select * from kept", "last write");
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_single_redis_outlasts_a_long_script() {
+    let host = start("redis");
+    let redis = Server { host: &host, command: "redis", name: "REDIS" };
+    redis.ok("slipway resource add redis");
+    let script = "local start = redis.call('time')[1]; redis.call('incr', 'runs'); \
+                  while redis.call('time')[1] - start < 25 do end; return 'runs=' .. redis.call('get', 'runs')";
+    has(&redis.ok(&format!("db cli -- eval \"{script}\" 0")), "runs=1");
 }
 
 #[test]

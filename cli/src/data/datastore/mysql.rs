@@ -48,11 +48,13 @@ enum MysqlVerb {
     Any(Box<Verb>),
 }
 
-/// Names the tables whose values a dump rounds.
-const FLOAT_WARNING: &str = r#"mariadb --defaults-file=/tmp/login.cnf --batch --skip-column-names >&2 --execute "
+/// Names the tables whose values a dump rounds, or whose history it leaves out.
+const WARNINGS: &str = r#"mariadb --defaults-file=/tmp/login.cnf --batch --skip-column-names >&2 --execute "
     select concat('warning: a dump keeps six digits of the FLOAT columns in ', group_concat(distinct table_name separator ', '),
         '; a backup keeps all') from information_schema.columns
-    where table_schema = 'app' and data_type = 'float' and numeric_scale is null having count(*) > 0"
+    where table_schema = 'app' and data_type = 'float' and numeric_scale is null having count(*) > 0;
+    select concat('warning: a dump has no history of ', group_concat(table_name separator ', '), '; a backup has it')
+    from information_schema.tables where table_schema = 'app' and table_type = 'SYSTEM VERSIONED' having count(*) > 0"
 "#;
 
 const DUMP: &str = "mariadb-dump --defaults-file=/tmp/login.cnf --single-transaction --routines --events --hex-blob \
@@ -71,7 +73,7 @@ pub(crate) fn mysql(context: &Context, args: Mysql) -> Result<ExitCode> {
         MysqlVerb::Console(passed) => {
             return chosen.client(&logged_in("mariadb --defaults-file=/tmp/login.cnf --database=app"), passed);
         }
-        MysqlVerb::Dump(passed) => return chosen.dump_with(&logged_in(&[FLOAT_WARNING, DUMP].concat()), passed),
+        MysqlVerb::Dump(passed) => return chosen.dump_with(&logged_in(&[WARNINGS, DUMP].concat()), passed),
         MysqlVerb::Restore { load, passed } if load.is_from_backup() && !passed.args.is_empty() => {
             Err(crate::support::failure::invalid("the client's arguments apply to a dump, not to a backup").into())
         }

@@ -195,7 +195,8 @@ impl Chosen<'_> {
             bail!(error.hint(format!("slipway {} restore < FILE", self.command())));
         }
         let view = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?.view;
-        if view.serving().is_none() {
+        // The announcement wakes a preview.
+        if view.serving().is_none() && !view.wanted.asleep {
             let error = Fault::DatastoreNotReady.error(format!("{} is not running", view.wanted.name));
             bail!(error.hint(format!("`slipway {} info` shows why", self.command())));
         }

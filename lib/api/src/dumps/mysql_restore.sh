@@ -34,8 +34,10 @@ load() {
     local definer='^((/\*![0-9]+ )?(CREATE(\*/ /\*![0-9]+)? (OR REPLACE )?(ALGORITHM=[A-Z]+ )?)?)DEFINER=`[^`]*`@`[^`]*`'
     local replication='^SET @@(SESSION\.SQL_LOG_BIN|GLOBAL\.GTID_PURGED)'
     local database='^(CREATE DATABASE |USE `[^`]*`;|/\*!40000 DROP DATABASE )'
+    # The body of a routine, a trigger or an event can have any line.
+    local bodies='/^DELIMITER (;;|[^;])/,/^DELIMITER ;\r?$/'
     local names
-    names=$(sed -nE 's/^USE `([^`]*)`;.*/\1/p' /tmp/dump.sql | sort -u)
+    names=$(sed -nE -e "${bodies}d" -e 's/^USE `([^`]*)`;.*/\1/p' /tmp/dump.sql | sort -u)
     [[ $names != *$'\n'* ]] || fail "the dump has several databases (${names//$'\n'/, }); dump one at a time. Nothing was changed"
     [ -z "$names" ] || echo "the database $names is loaded as app" >&2
     ! grep -aqE "$definer" /tmp/dump.sql || echo "left out: DEFINER clauses; views, triggers, routines and events get the app's user" >&2
@@ -47,7 +49,8 @@ load() {
 
     set -o pipefail
     mariadb --defaults-file=/tmp/login.cnf --execute 'create database if not exists app'
-    sed -E -e "s#$definer#\\1#" -e "\\#$database#s/.*//" \
+    sed -E -e "${bodies}{" -e "\\#^(/\\*![0-9]+ )?CREATE#s#$definer#\\1#" -e b -e '}' \
+        -e "s#$definer#\\1#" -e "\\#$database#s/.*//" \
         -e "/$replication/{" -e ':more' -e '/;\r?$/!{s/.*//;n;bmore' -e '}' -e 's/.*//' -e '}' /tmp/dump.sql |
         mariadb --defaults-file=/tmp/login.cnf --binary-mode --database=app --init-command="$start" "$@" ||
         fail 'the statements before that line were applied; load a corrected dump, or run the undo command above'
