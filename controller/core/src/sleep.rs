@@ -26,7 +26,7 @@ pub struct Seen {
 pub enum Action {
     /// Scale to this many jobs.
     Wake(u32),
-    /// Find out whether the jobs have data that would be lost, and tell [`Rest::inspected`] with this start of the idle period.
+    /// Find out whether the jobs are failing, or have data that would be lost, and tell [`Rest::inspected`] with this start of the idle period.
     Inspect(Instant),
     /// Scale to zero.
     Sleep,
@@ -41,7 +41,7 @@ pub struct Rest {
     inspection: Inspection,
 }
 
-/// The search for data that the jobs have outside their volumes, within one idle period.
+/// The check that the jobs may stop, within one idle period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Inspection {
     NotBegun,

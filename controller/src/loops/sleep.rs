@@ -206,12 +206,6 @@ impl Sleeper {
         })
     }
 
-    /// Whether a process type is crashing or blocked.
-    fn has_trouble(&self, app: &App, kind: &ProcessType) -> Result<bool, ApiError> {
-        let trouble = api::cell::TROUBLE.list(&self.controller.store, &[app.id.as_str()])?.0;
-        Ok(trouble.iter().any(|row| row.value.processes.contains_key(kind)))
-    }
-
     fn turn(&self, app: &App, kind: &ProcessType, turn: Action) -> Result<(), ApiError> {
         let count = match turn {
             Action::Wake(count) => count,
@@ -220,8 +214,6 @@ impl Sleeper {
                 let _ = self.inspector.try_send(inspector::Question { app: app.clone(), kind: kind.clone(), since });
                 return Ok(());
             }
-            // Without a job, its condition would be resolved, although the next visitor meets the same fault.
-            Action::Sleep if self.has_trouble(app, kind)? => return Ok(()),
             Action::Sleep => 0,
         };
         // A deployment counts jobs by itself. What falls asleep meanwhile has time.

@@ -75,11 +75,18 @@ fn cluster_sleep_hides_neither_a_volume_at_risk_nor_a_crash() {
     keeper.deploy(&[]);
     let scaled = keeper.slipway_here(&["scale", "web=1", "--wake", "--idle", "30s"]).to_string();
     assert!(scaled.contains("does not fall asleep, because it has written uploads to /app/uploads"), "{scaled}");
+    let hung = "web: test -e /data/hung && sleep 600; python3 -m http.server $PORT\n";
+    let hung = App::from_files(&cluster, "hung", &[("requirements.txt", ""), ("Procfile", hung)]);
+    let _ = hung.slipway_here(&["volume", "attach", "data", "web", "/data"]).ok();
+    hung.deploy(&[]);
+    let _ = hung.slipway_here(&["scale", "web=0"]).ok();
+    let _ = hung.slipway_here(&["run", "--volume", "data:/data", "--", "touch", "/data/hung"]).ok();
+    let _ = hung.slipway_here(&["scale", "web=1", "--wake", "--idle", "30s", "--no-wait"]).ok();
     // The other app has been idle for less long when it falls asleep.
-    let _ = sound.slipway_here(&["scale", "web=1", "--wake", "--idle", "35s"]).ok();
+    let _ = sound.slipway_here(&["scale", "web=1", "--wake", "--idle", "45s"]).ok();
     let is_asleep = |app: &App<'_>| app.slipway_here(&["scale"]).ok().contains("web=0  asleep");
     testkit::wait_until("the sound app to sleep", Duration::from_secs(120), || is_asleep(&sound).then_some(()));
-    assert!(!is_asleep(&app) && !is_asleep(&keeper));
+    assert!(!is_asleep(&app) && !is_asleep(&keeper) && !is_asleep(&hung));
     assert!(keeper.slipway_here(&["info"]).ok().contains("it has written uploads to /app/uploads"));
     assert!(sound.slipway_here(&["info"]).ok().contains("asleep until the next request: web"));
     assert!(cluster.slipway(&["status"]).to_string().contains("crash_loop"));

@@ -420,7 +420,9 @@ pub fn has_crashed_again(wanted: &Counts, failures: &[Failure]) -> Option<Reason
     wanted.iter().find_map(|(kind, jobs)| {
         let mut own = crashes(failures);
         own.retain(|crash| crash.process_type == *kind);
-        own.last().filter(|_| own.len() > *jobs as usize).map(|last| crashed(last, own.len()))
+        // A process type that is asleep has had a job.
+        let jobs = (*jobs).max(1) as usize;
+        own.last().filter(|_| own.len() > jobs).map(|last| crashed(last, own.len()))
     })
 }
 
@@ -466,5 +468,25 @@ impl Machine for Deployer {
 
     fn deadline(&self) -> Option<Instant> {
         self.due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_crash_of_a_process_type_that_sleeps_is_not_too_many() {
+        let crash = Failure {
+            job: "h-1".parse().unwrap(),
+            process_type: "web".parse().unwrap(),
+            reason: DownReason::Failed { reason: Fault::StartFailed.stamp("it has ended") },
+            lived: Duration::from_secs(1),
+            is_final: false,
+        };
+        let asleep = Counts::from([(crash.process_type.clone(), 0)]);
+        let crashes = [crash.clone(), crash];
+        assert!(has_crashed_again(&asleep, &crashes[..1]).is_none());
+        assert!(has_crashed_again(&asleep, &crashes).is_some());
     }
 }

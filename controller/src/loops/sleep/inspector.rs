@@ -1,11 +1,12 @@
-//! A thread that asks hosts whether idle jobs have data outside their volumes, so that a silent host delays no wake.
+//! A thread that finds out whether idle jobs may stop. It asks their hosts, and a silent one must delay no wake.
 
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
+use api::health::CONDITIONS;
 use stdx::Instant;
-use types::ProcessType;
 use types::app::App;
+use types::{ApiError, ProcessType};
 
 use super::Message;
 use crate::changes::stray_data;
@@ -35,14 +36,31 @@ pub(super) fn start(controller: Arc<Controller>, tell: SyncSender<Message>) -> s
 }
 
 fn may_stop(controller: &Controller, Question { app, kind, .. }: &Question) -> bool {
-    let reason = match stray_data::first_of(controller, (app, kind.as_str()), None) {
-        Ok(Ok(None)) => return true,
-        // A preview's data is a copy.
-        Ok(Ok(Some(_))) if app.preview.is_some() => return true,
-        Ok(Ok(Some(stray))) => format!("it has written {}, outside any volume", stray.what),
-        Ok(Err(unknown)) => unknown,
+    let reason = match reason_to_stay(controller, app, kind) {
+        Ok(None) => return true,
+        Ok(Some(reason)) => reason,
         Err(error) => error.to_string(),
     };
     log::info!(app:% = app.name, process_type:% = kind, reason; "an idle process type stays awake");
     false
+}
+
+fn reason_to_stay(controller: &Controller, app: &App, kind: &ProcessType) -> Result<Option<String>, ApiError> {
+    // Without a job, its condition would be resolved or never raised, although the next visitor meets the same fault.
+    let jobs = controller.view.jobs(&controller.store, &app.id)?;
+    if !jobs.iter().any(|job| job.process_type == *kind && job.state == "up") {
+        return Ok(Some("it has no job that is up".to_owned()));
+    }
+    if CONDITIONS.get(&controller.store, &[&format!("crash/{}/{kind}", app.id)])?.is_some() {
+        return Ok(Some("it has crashed".to_owned()));
+    }
+    // A preview's data is a copy.
+    if app.preview.is_some() {
+        return Ok(None);
+    }
+    Ok(match stray_data::first_of(controller, (app, kind.as_str()), None)? {
+        Ok(None) => None,
+        Ok(Some(stray)) => Some(format!("it has written {}, outside any volume", stray.what)),
+        Err(unknown) => Some(unknown),
+    })
 }
