@@ -149,7 +149,7 @@ fn ask_controller(context: &Context, seen: &mut Seen) -> Vec<types::host_loss::A
     }
     let updates = known(seen, "the window for updates", controller.call(&endpoints::STACK_SETTINGS, &[], &()));
     seen.lacks_update_window = updates.is_some_and(|settings| settings.window.is_empty());
-    let report = known(seen, "failover", controller.call(&endpoints::HOST_LOSS, &[], &())).unwrap_or_default();
+    let report = known(seen, "failover", protect::losses(&controller)).unwrap_or_default();
     seen.loss_warnings = report.warnings;
     report.apps
 }

@@ -223,6 +223,8 @@ pub fn of_app(cluster: &Cluster, app: &AppName, parts: &[Part]) -> Option<AppLos
             cost.downtime_s = Some(0);
         }
         let command = match command {
+            // No further host and no backup would have these files.
+            Some(command) if matches!(part.kind, PartKind::Files(_)) => Some(format!("slipway {command} --app {app}")),
             _ if cluster.hosts < 3 && cost.data_s.is_none() && !cluster.has_backups => Some(BACK_UP.to_string()),
             _ if cluster.hosts < 3 && cost.downtime_s.is_none() => Some(ADD_HOST.to_string()),
             Some(_) if cluster.hosts == 1 => Some(ADD_HOST.to_string()),

@@ -27,6 +27,9 @@ pub(super) mod tags;
 pub(super) use departure::{claims, is_movable, is_pinned};
 pub(super) use hostd::drain::change;
 
+/// The wait of a drain for the search for data outside volumes.
+const FILES_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// Quarantine of a removed host's subnet: longer than any client caches an address in it.
 const QUARANTINE: Duration = Duration::from_secs(600);
 
@@ -107,7 +110,12 @@ pub(super) fn drain(config: &Config, host: &str, wait: bool) -> Result<()> {
     let store = store(config);
     let start = os::clock::now();
     let is_here = PRESENCE.get(&store, &[host])?.is_some();
+    let controller = Client::service(&config.run_dir, api::controller::SERVICE).timeout(Some(FILES_TIMEOUT));
+    let warnings = cli::cluster::doctor::protect::warnings_of_files(&controller);
     let (id, others) = drain::start(config, &store, host)?;
+    for (_, warning) in warnings.iter().filter(|(host, _)| *host == id) {
+        term::note(warning);
+    }
     term::note("files that jobs have written outside their volumes do not move with them");
     if !wait {
         await_hosts(&store, &config.run_dir);

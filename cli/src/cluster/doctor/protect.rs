@@ -57,6 +57,34 @@ fn items(report: HostLossReport) -> Vec<Item> {
     items
 }
 
+/// The cost of losing a host, which includes the files that jobs have outside their volumes.
+pub(super) fn losses(controller: &Client) -> Result<types::host_loss::HostLossReport, rpc::CallError> {
+    controller.clone().timeout(Some(SEARCH_TIMEOUT)).call_query(&endpoints::HOST_LOSS, &[], &[("files", "1")], &())
+}
+
+/// The warnings for each host about data that its jobs have outside their volumes. There are none without a controller.
+#[must_use]
+pub fn warnings_of_files(controller: &Client) -> Vec<(types::HostId, String)> {
+    let report = controller.call_query(&endpoints::HOST_LOSS, &[], &[("files", "1")], &()).unwrap_or_default();
+    let mut warnings = Vec::new();
+    for loss in &report.apps {
+        // A process type has no other data to lose.
+        for risk in loss.risks.iter().filter(|risk| risk.part.starts_with("process ") && risk.cost.data_s.is_none()) {
+            let cause = risk.cause.as_deref().unwrap_or_default();
+            let warning = format!(
+                "warning: {} of {} starts anew without its data: {cause}\n  \
+                 the files are kept for {} hours; to keep them for good: `{}`",
+                risk.part,
+                loss.app,
+                types::cell::STRAY_DATA_HOURS,
+                risk.command
+            );
+            warnings.push((risk.host.clone(), warning));
+        }
+    }
+    warnings
+}
+
 /// After a host has joined, list what could now survive the loss of a host, and does not.
 pub fn note_unprotected(controller: &Client) {
     // The join has succeeded in any case, and `doctor` says the same.
@@ -166,8 +194,7 @@ pub(super) fn run(context: &Context, yes: bool) -> Result<()> {
             .error(format!("surviving the loss of a host takes three hosts that answer, and there are {answering}"));
         bail!(error.hint("`slipway invite` adds one"));
     }
-    let patient = controller.clone().timeout(Some(SEARCH_TIMEOUT));
-    let losses = || patient.call_query(&endpoints::HOST_LOSS, &[], &[("files", "1")], &());
+    let losses = || losses(&controller);
     let report = losses()?;
     for (loss, risk) in report.apps.iter().flat_map(|loss| loss.risks.iter().map(move |risk| (loss, risk))) {
         if let (Some(cause), None) = (&risk.cause, &risk.remedy) {

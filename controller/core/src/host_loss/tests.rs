@@ -189,3 +189,12 @@ fn jobs_stay_down_without_another_eligible_host_or_without_their_scheduler() {
     assert_eq!([downtime(Some("a"), None), downtime(None, Some(""))], [None; 2]);
     assert!(downtime(None, Some("a")) > usual);
 }
+
+#[test]
+fn files_outside_a_volume_need_a_volume_on_any_number_of_hosts() {
+    let stray = Stray { what: "uploads".to_string(), command: "volume attach".to_string(), then: "" };
+    let parts = [part(PartKind::Files(stray), "a")];
+    for cluster in [cluster(1, "a", false), cluster(2, "a", true), cluster(3, "abc", true)] {
+        assert!(told(&cluster, &parts).ends_with("; slipway volume attach --app shop"), "{cluster:?}");
+    }
+}
