@@ -90,7 +90,17 @@ pub(crate) fn age(controller: &Controller, standby: &Standby) -> Result<Duration
     let lag_ms = status.report.lag_ms.ok_or_else(|| unusable(status.describe()))?;
     let group = volume_moves::group(&controller.store, &standby.app, &standby.volumes[0], &standby.from)?;
     match group.iter().find(|volume| !standby.volumes.contains(volume)) {
-        Some(other) => Err(unusable(format!("lacks volume {}, which its jobs mount too", other.within(&standby.app)))),
+        Some(other) => {
+            let other = other.within(&standby.app);
+            let error = unusable(format!("lacks volume {other}, which its jobs mount too"));
+            if status.has_source {
+                return Err(error);
+            }
+            Err(error.hint(format!(
+                "{wait}give up the files of {other} with `slipway volume decommission {other}`, and then promote {}",
+                standby.name()
+            )))
+        }
         None => Ok(Duration::from_millis(lag_ms)),
     }
 }

@@ -182,6 +182,28 @@ fn cluster_volume_outlives_the_loss_of_either_of_its_directories() {
     new_volumes_join_the_promoted_one(&hosts, standby.to.as_ref().unwrap().as_str());
 }
 
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_promotion_takes_a_new_volume_along_and_a_drain_names_other_files() {
+    let hosts = Hosts::start_with(&vec![failover::equipment(3 << 30, false); 3]);
+    let host = &hosts.hosts[0];
+    volumes::deploy(host, 5);
+    let _ = volumes::volume(host, &["standby", "data"]).ok();
+    let _ = volumes::volume(host, &["attach", "letters", "web", "/letters"]).ok();
+    let promoted = volumes::volume(host, &["promote", "data", "--yes"]);
+    assert!(promoted.code == 0 && promoted.to_string().contains("letters"), "{promoted}");
+
+    let procfile = "web: mkdir uploads && echo kept >uploads/a && python3 -m http.server $PORT\n";
+    let keeper = testbed::App::from_files(host, "keeper", &[("requirements.txt", ""), ("Procfile", procfile)]);
+    keeper.deploy(&[]);
+    let jobs = host.json(&["ps", "--app", "keeper"]);
+    let drained = host.slipway(&["host", "drain", jobs[0]["host_id"].as_str().unwrap(), "--no-wait"]).to_string();
+    assert!(
+        drained.contains("process web of keeper starts anew without its data") && drained.contains("--copy"),
+        "{drained}"
+    );
+}
+
 /// Deleted volumes on other hosts do not attract a new one, and one that is on another host is not attached.
 fn new_volumes_join_the_promoted_one(hosts: &Hosts, home: &str) {
     let host = &hosts.hosts[0];

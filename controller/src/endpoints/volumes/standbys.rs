@@ -43,7 +43,16 @@ pub(crate) fn promote(controller: &Controller, call: &Call) -> Result<VolumeMove
             .to
             .as_ref()
             .ok_or_else(|| age.err().unwrap_or_else(|| Fault::StandbyBehind.error("the standby has no host")))?;
-        let draft = volume_moves::draft(&standby.app, standby.volumes.clone(), &standby.from);
+        // A volume that was just attached has not joined the standby yet.
+        let mut volumes = standby.volumes.clone();
+        for own in &standby.volumes {
+            for tied in volume_moves::group(store, &standby.app, own, &standby.from)? {
+                if !volumes.contains(&tied) {
+                    volumes.push(tied);
+                }
+            }
+        }
+        let draft = volume_moves::draft(&standby.app, volumes, &standby.from);
         return volume_moves::start(controller, call.into(), &draft, Some(to.as_str()));
     }
     let age = age?;
