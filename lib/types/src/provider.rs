@@ -100,7 +100,7 @@ pub fn with_new_logins(old: &Map, new: &Map, env: &Map) -> Map {
         let new_login = new.get(source).and_then(|url| internal_login(url));
         let (Some((old_user, old_password)), Some((user, _))) = (internal_login(url), new_login) else { continue };
         let passwords = env.iter().filter(|(_, value)| *value == old_password);
-        let stems = Vec::from_iter(passwords.filter_map(|(name, _)| stem(name, &["PASS", "PWD"])));
+        let stems = Vec::from_iter(passwords.filter_map(|(name, _)| stem(name, &["USER", "PASS", "PW", "SECRET"])));
         for (name, _) in env.iter().filter(|(_, value)| *value == old_user) {
             if stem(name, &["USER", "UID", "LOGIN"]).is_some_and(|stem| stems.contains(&stem)) {
                 changed.insert(name.clone(), user.into());

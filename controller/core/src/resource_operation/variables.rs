@@ -12,7 +12,7 @@ use crate::limits::DESCRIPTION_BYTES_MAX;
 /// A change of variables, given the resource's variables.
 #[derive(Clone, Copy, Debug)]
 pub enum Edit<'a> {
-    /// Set the variables, and renew earlier logins for the same server.
+    /// Set the variables, and renew earlier logins for the same database.
     Set(&'a Map),
     /// Unset the variables, except those that a user has changed.
     Unset(&'a Map),
@@ -35,7 +35,8 @@ impl Edit<'_> {
                 // An app that has missed a rotation has the earlier login in its own variables too.
                 let mut old = env.clone();
                 old.retain(|name, url| {
-                    server(url).is_some() && server(url) == resource.get(name).and_then(|new| server(new))
+                    let database = rotating_database(url);
+                    database.is_some() && database == resource.get(name).and_then(|new| rotating_database(new))
                 });
                 env.extend(with_new_logins(&old, resource, &env));
                 env.extend(resource.clone());
@@ -73,8 +74,14 @@ impl Edit<'_> {
     }
 }
 
-fn server(url: &str) -> Option<&str> {
-    url.rsplit_once('@')?.1.split(['/', '?']).next()
+/// The server and the path of a URL that has one of the numbered logins of a built-in datastore.
+fn rotating_database(url: &str) -> Option<&str> {
+    let (login, place) = url.split_once("://")?.1.rsplit_once('@')?;
+    let number = login.split(':').next()?.strip_prefix('u')?;
+    if number.parse::<u32>().is_err() || !place.contains(".internal:") {
+        return None;
+    }
+    place.split('?').next()
 }
 
 fn replacement<'a>(old: &Map, new: &'a Map, name: &String, value: &String) -> Option<&'a String> {
@@ -139,7 +146,7 @@ mod tests {
         let env = |user: &str, password: &str| {
             let url = format!("mysql://{user}:{password}@leader.db.internal:3306/app");
             let others = [("CACHE_USER", "u1"), ("CACHE_PASSWORD", "another"), ("DB_NAME", "u1")];
-            let own = [("DB_USERNAME", user), ("DB_PASSWORD", password), ("wp_user", user), ("wp_pwd", password)];
+            let own = [("DB_USERNAME", user), ("DB_PASSWORD", password), ("wp_user", user), ("wp_user_pw", password)];
             (map(&[("URL", &url)]), map(&[&others[..], &own].concat()))
         };
         let ((old, before), (new, after)) = (env("u1", "0123456789abcdef"), env("u2", "fedcba9876543210"));
@@ -156,10 +163,14 @@ mod tests {
     #[test]
     fn set_renews_the_copies_of_a_login_only_for_the_same_server() {
         let both = |url| map(&[("URL", url), ("COPY", url)]);
-        let (new, elsewhere) = ("db://u2:b@one/app", "db://u1:a@two/app");
+        let new = "db://u2:b@one.internal:1/app";
         let resource = map(&[("URL", new)]);
-        assert_eq!(Edit::Set(&resource).apply(&both("db://u1:a@one/app")), both(new));
-        assert_eq!(Edit::Set(&resource).apply(&both(elsewhere)), map(&[("URL", new), ("COPY", elsewhere)]));
+        assert_eq!(Edit::Set(&resource).apply(&both("db://u1:a@one.internal:1/app")), both(new));
+        for other in
+            ["db://u1:a@two.internal:1/app", "db://u1:a@one.internal:1/old", "db://reader:a@one.internal:1/app"]
+        {
+            assert_eq!(Edit::Set(&resource).apply(&both(other)), map(&[("URL", new), ("COPY", other)]));
+        }
     }
 
     #[test]
