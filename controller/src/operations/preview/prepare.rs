@@ -120,13 +120,19 @@ fn configure(controller: &Controller, app: &App, preview: &Preview, source: Opti
             continue;
         };
         let mut content = content;
-        if source.is_some() && is_beyond_scrub(controller, &preview.settings, model, resource)? {
+        let is_spare = source.is_some() && is_beyond_scrub(controller, &preview.settings, model, resource)?;
+        if is_spare {
             notes.push(format!("resource {:.8} is empty, because it is {SPARE_FORK}", resource.id.as_str()));
             content = Content::Empty;
         }
         let (own, pending) = datastores::provide(controller, app, (&provider, resource), content)?;
         pending.iter().try_for_each(|pending| steps::copy(controller, pending))?;
-        env.extend(core::with_aliases(&model.env(), &resource.env, &own));
+        let mut variables = core::with_aliases(&model.env(), &resource.env, &own);
+        if is_spare {
+            // The datastore that has replaced it keeps them.
+            variables.retain(|name, _| !env.contains_key(name));
+        }
+        env.extend(variables);
     }
     let mut release = first_release(controller, app, &parent, env)?;
     if let Some(source) = source {

@@ -90,10 +90,10 @@ pub(super) fn copy(controller: &Controller, pending: &PendingCopy) -> Result<(),
 }
 
 /// See [`is_beyond_scrub`].
-pub(super) const SPARE_FORK: &str = "a spare fork of another, which a scrub command would leave as it is";
+pub(super) const SPARE_FORK: &str = "a spare copy of another, which a scrub command would leave as it is";
 
-/// Whether a datastore has a second copy of data that is to be scrubbed: it is a fork beside another datastore of its engine, and no
-/// other variable than its own leads to it.
+/// Whether a datastore has a second copy of data that is to be scrubbed: it is a fork beside another datastore of its engine, or its
+/// variable has been pointed to another, and no further variable leads to it.
 pub(super) fn is_beyond_scrub(
     controller: &Controller,
     settings: &types::preview::PreviewSettings,
@@ -108,7 +108,15 @@ pub(super) fn is_beyond_scrub(
     let has_other = model.resources.iter().any(|other| other.provider == resource.provider && other.id != resource.id);
     let is_own_url = |value: &String| value.contains("://") && resource.env.values().any(|own| own == value);
     let is_in_use = model.env().iter().any(|(name, value)| is_own_url(value) && !resource.env.contains_key(name));
-    Ok(is_fork && has_other && !is_in_use)
+    let is_others = |url: &String| {
+        model.resources.iter().any(|other| other.id != resource.id && other.env.values().any(|theirs| theirs == url))
+    };
+    let env = model.env();
+    let is_replaced = resource
+        .env
+        .iter()
+        .any(|(name, own)| own.contains("://") && env.get(name).is_some_and(|url| url != own && is_others(url)));
+    Ok(has_other && !is_in_use && (is_fork || is_replaced))
 }
 
 /// The job of a scrub command, without volumes.
