@@ -5,7 +5,7 @@ fail() { echo "$*" >&2 && exit 1; }
 # A dump has each row on one line, and a BLOB takes twice its size there.
 check_longest_row() {
     local mb packet_mb session_mb
-    mb=$(($(wc -L </tmp/dump.sql) >> 20))
+    mb=$(($(tr -c '\n' x </tmp/dump.sql | wc -L) >> 20))
     ((mb > 0)) || return 0
     read -r packet_mb session_mb < <(mariadb --defaults-file=/tmp/login.cnf --skip-column-names \
         --execute 'select @@max_allowed_packet >> 20, @@max_session_mem_used >> 20') || return 0
@@ -35,7 +35,7 @@ load() {
     local replication='^SET @@(SESSION\.SQL_LOG_BIN|GLOBAL\.GTID_PURGED)'
     local database='^(CREATE DATABASE |USE `[^`]*`;|/\*!40000 DROP DATABASE )'
     # The body of a routine, a trigger or an event can have any line.
-    local bodies='/^DELIMITER (;;|[^;])/,/^DELIMITER ;\r?$/'
+    local bodies='/^DELIMITER\s+(;;|[^;[:space:]])/I,/^DELIMITER\s+;\s*$/I'
     local names
     names=$(sed -nE -e "${bodies}d" -e 's/^USE `([^`]*)`;.*/\1/p' /tmp/dump.sql | sort -u)
     [[ $names != *$'\n'* ]] || fail "the dump has several databases (${names//$'\n'/, }); dump one at a time. Nothing was changed"
