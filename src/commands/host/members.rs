@@ -113,7 +113,10 @@ pub(super) fn drain(config: &Config, host: &str, wait: bool) -> Result<()> {
     let controller = Client::service(&config.run_dir, api::controller::SERVICE).timeout(Some(FILES_TIMEOUT));
     let warnings = cli::cluster::doctor::protect::warnings_of_files(&controller);
     let (id, others) = drain::start(config, &store, host)?;
-    for (_, warning) in warnings.iter().filter(|(host, _)| *host == id) {
+    if warnings.is_err() {
+        term::note("warning: it is unknown which jobs have data outside their volumes: the controller gave no answer");
+    }
+    for (_, warning) in warnings.iter().flatten().filter(|(host, _)| *host == id) {
         term::note(warning);
     }
     term::note("files that jobs have written outside their volumes do not move with them");

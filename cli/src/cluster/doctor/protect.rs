@@ -62,10 +62,12 @@ pub(super) fn losses(controller: &Client) -> Result<types::host_loss::HostLossRe
     controller.clone().timeout(Some(SEARCH_TIMEOUT)).call_query(&endpoints::HOST_LOSS, &[], &[("files", "1")], &())
 }
 
-/// The warnings for each host about data that its jobs have outside their volumes. There are none without a controller.
-#[must_use]
-pub fn warnings_of_files(controller: &Client) -> Vec<(types::HostId, String)> {
-    let report = controller.call_query(&endpoints::HOST_LOSS, &[], &[("files", "1")], &()).unwrap_or_default();
+/// The warnings for each host about data that its jobs have outside their volumes.
+///
+/// # Errors
+/// If the controller does not answer in time.
+pub fn warnings_of_files(controller: &Client) -> Result<Vec<(types::HostId, String)>, rpc::CallError> {
+    let report = controller.call_query(&endpoints::HOST_LOSS, &[], &[("files", "1")], &())?;
     let mut warnings = Vec::new();
     for loss in &report.apps {
         // A process type has no other data to lose.
@@ -82,7 +84,7 @@ pub fn warnings_of_files(controller: &Client) -> Vec<(types::HostId, String)> {
             warnings.push((risk.host.clone(), warning));
         }
     }
-    warnings
+    Ok(warnings)
 }
 
 /// After a host has joined, list what could now survive the loss of a host, and does not.

@@ -83,20 +83,29 @@ fn report(
     let hosts = HOSTS.select(store, |row| Some(row.value))?;
     // Work that falls back can use the other hosts once the reserved ones are lost.
     let places = Places { reservations: Reservations::new(&hosts, &|_| false), hosts };
+    let mut answering = present.clone();
     for app in apps {
         let mut parts = parts(controller, app, standbys, &timeouts, &places)?;
         for part in &mut parts {
-            let is_reachable = part.hosts.iter().all(|host| present.contains(host));
+            let is_reachable = part.hosts.iter().all(|host| answering.contains(host));
             let may_sleep = app.wake.keys().any(|kind| kind.as_str() == part.name);
             let is_asked = matches!(part.kind, PartKind::Jobs { is_service } if is_service || may_sleep);
-            if !has_files || !is_reachable || !is_asked {
+            if !has_files || !is_asked || part.hosts.iter().any(|host| !present.contains(host)) {
+                continue;
+            }
+            // One timeout for each host is enough.
+            if !is_reachable {
+                part.kind = PartKind::Jobs { is_service: false };
                 continue;
             }
             match stray_data::first_of(controller, (app, &part.name), None)? {
                 Ok(None) => {}
                 Ok(Some(stray)) => part.kind = PartKind::Files(stray),
                 // Nothing is advised until its host answers.
-                Err(_) => part.kind = PartKind::Jobs { is_service: false },
+                Err(_) => {
+                    part.kind = PartKind::Jobs { is_service: false };
+                    answering.retain(|host| !part.hosts.contains(host));
+                }
             }
         }
         report.warnings.extend(parts.iter().filter_map(|part| host_loss::shared_host(&cluster, &app.name, part)));
