@@ -421,8 +421,10 @@ pub fn has_crashed_again(wanted: &Counts, failures: &[Failure]) -> Option<Reason
         let mut own = crashes(failures);
         own.retain(|crash| crash.process_type == *kind);
         // A process type that is asleep has had a job.
-        let jobs = (*jobs).max(1) as usize;
-        own.last().filter(|_| own.len() > jobs).map(|last| crashed(last, own.len()))
+        if own.len() <= (*jobs).max(1) as usize {
+            return None;
+        }
+        Some(crashed(own.last()?, own.len()))
     })
 }
 
