@@ -333,7 +333,8 @@ impl Journey<'_> {
         let kib: u64 = self.root("sed -n 's/^MemTotal: *\\([0-9]*\\).*/\\1/p' /proc/meminfo").parse().unwrap();
         let pushed = self.laptop.sh("cd notes; slipway previews on --fork; git push slipway main:refs/heads/fork");
         if kib << 10 < types::host::SMALL_HOST_BYTES {
-            assert!(pushed.failed().contains("the hosts have no capacity"));
+            let refusal = pushed.failed();
+            assert!(refusal.contains("the hosts have no capacity"), "{refusal}");
         } else {
             let _ = pushed.ok();
             let preview = self.preview_name();

@@ -103,6 +103,35 @@ fn cluster_preview_forks_every_engine_from_backups() {
 
 #[test]
 #[ignore = "slow: `script/test --all` runs it"]
+fn cluster_preview_says_when_its_datastore_has_no_memory() {
+    let cluster = &Cluster::start(Options::default());
+    cluster.load_layers(&["redis"]);
+    let [app, ballast] = ["shop", "ballast"].map(|name| App::from_files(cluster, name, &[("index.html", "main")]));
+    let _ = app.slipway_here(&["resource", "add", "redis"]).ok();
+    REDIS.write(cluster, "shop", "before");
+    app.deploy(&[]);
+    ballast.deploy(&[]);
+    let _ = ballast.slipway_here(&["scale", "web=0"]).ok();
+    let _ = app.slipway_here(&["previews", "on", "--fork", "--idle", "30s"]).ok();
+    let inventory = Inventory::of(cluster);
+    let (_, preview) = push_branch(cluster, &app, "first", &[]);
+    inventory.wait_until_asleep(cluster);
+
+    let host = cluster.controller().call(&api::controller::HOSTS, &[], &()).unwrap().remove(0);
+    let free_mb = (host.host.capacity.memory_bytes - host.held.memory_bytes) >> 20;
+    let _ = ballast.slipway_here(&["limit", "set", "web", &format!("memory={}M", free_mb - 16)]).ok();
+    let _ = ballast.slipway_here(&["scale", "web=1"]).ok();
+    let refused = app.git(&["push", "slipway", "main:refs/heads/second"]).failed();
+    assert!(refused.contains("the hosts have no capacity"), "{refused}");
+    let refused = cluster.slipway(&["--app", &preview, "redis", "cli", "--", "ping"]).failed();
+    assert!(refused.contains("MB of memory free") && refused.contains("slipway previews end"), "{refused}");
+
+    let _ = ballast.slipway_here(&["scale", "web=0"]).ok();
+    assert_eq!(REDIS.read(cluster, &preview), "before");
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
 fn cluster_scrubbed_preview_has_no_original_value() {
     let cluster = &Cluster::start(Options::default());
     cluster.load_layers(&["postgresql-18", "mysql", "redis"]);

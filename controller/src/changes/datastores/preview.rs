@@ -1,12 +1,12 @@
 //! The datastores of previews: empty, or forked from those of another app.
 //!
 //! A fork is made on the host of the source's primary. With reflinks, the host copies the primary's volume. Elsewhere that would freeze a
-//! busy primary for too long, so the member copies its database while it runs. If that disk lacks the space, or the member is of an
-//! earlier version, the fork is restored from the source's backups.
+//! busy primary for too long, so the member copies its database while it runs. If that host lacks the memory or the disk space, or the
+//! member is of an earlier version, the fork is restored from the source's backups on any host.
 
 use std::time::Duration;
 
-use api::cell::VOLUMES;
+use api::cell::{PRESENCE, VOLUMES};
 use api::controller::Tool;
 use api::host::REFLINKS;
 use serde_json::json;
@@ -39,6 +39,14 @@ pub(crate) enum Content {
     Fork,
 }
 
+/// The place that the data comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Nothing,
+    Volume,
+    Backups,
+}
+
 /// A volume that must be copied before its datastore wakes.
 pub(crate) struct PendingCopy {
     pub(crate) host: HostId,
@@ -63,7 +71,7 @@ pub(crate) fn provide(
     let id = copy_id(app, model);
     let source = datastores::view(controller, model.id.as_str())?;
     if api::datastore::view(&controller.store, id.as_str())?.is_none() {
-        let draft = plan(controller, provider, &source, &id, content)?;
+        let draft = plan(controller, app, provider, &source, &id, content)?;
         let mut resource = Resource {
             id: id.clone(),
             provider: provider.id.clone(),
@@ -90,23 +98,37 @@ pub(crate) fn provide(
 
 fn plan(
     controller: &Controller,
+    app: &App,
     provider: &Provider,
     source: &View,
     id: &ResourceId,
     content: Content,
 ) -> Result<Draft, ApiError> {
+    if content == Content::Empty {
+        return draft_of(controller, provider, source, id, Origin::Nothing);
+    }
+    let (host, _) = primary(source)?;
+    let mut copy = draft_of(controller, provider, source, id, Origin::Volume)?;
+    let fits = has_memory(controller, app, &host, &copy)?;
+    if fits && (has_reflinks(controller, &host) || can_copy_itself(controller, source)?) {
+        copy.wanted.seats.insert(SLOT, MemberSlot { host, leaving: false });
+        copy.wanted.source = Source::Copy;
+        copy.wanted.asleep = true;
+        return Ok(copy);
+    }
+    super::fork::ensure_backup(controller, source)?;
+    draft_of(controller, provider, source, id, Origin::Backups)
+}
+
+fn draft_of(
+    controller: &Controller,
+    provider: &Provider,
+    source: &View,
+    id: &ResourceId,
+    origin: Origin,
+) -> Result<Draft, ApiError> {
     let model = &source.wanted;
-    let mut primary_host = None;
-    if content == Content::Fork {
-        let (host, _) = primary(source)?;
-        if has_reflinks(controller, &host) || can_copy_itself(controller, source)? {
-            primary_host = Some(host);
-        }
-    }
-    let restores = content == Content::Fork && primary_host.is_none();
-    if restores {
-        super::fork::ensure_backup(controller, source)?;
-    }
+    let restores = origin == Origin::Backups;
     let config = json!({ "plan": "single", "alias": model.alias, "fork": restores.then_some(&model.app) });
     let mut draft = draft(controller, &Principal::operator("previews"), (provider, model.kind), id, &config)?;
     draft.app.meta.insert(META_TEMPORARY.to_owned(), "true".to_owned());
@@ -121,17 +143,43 @@ fn plan(
         wanted.settings.retain(|name, _| name != "max_connections" && name != "shared_buffers");
         controller_core::datastore::postgres::size(wanted, draft.memory)?;
     }
-    if content == Content::Fork && model.kind == Kind::Redis {
+    if origin != Origin::Nothing && model.kind == Kind::Redis {
         // All of its data is in memory.
         let specs = draft.parent.iter().flat_map(|release| release.processes.values());
         draft.memory = specs.filter_map(|spec| spec.resources.memory_bytes).fold(draft.memory, u64::max);
     }
-    if let Some(host) = primary_host {
-        wanted.seats.insert(SLOT, MemberSlot { host, leaving: false });
-        wanted.source = Source::Copy;
-        wanted.asleep = true;
-    }
     Ok(draft)
+}
+
+/// Whether `host` can run a new member beside the preview's earlier copies, which hold no memory until they all start.
+fn has_memory(controller: &Controller, app: &App, host: &HostId, new: &Draft) -> Result<bool, ApiError> {
+    let mut needed = new.memory;
+    for View { wanted, .. } in previews::datastores(&controller.store, previews::group_of(app).unwrap_or(&app.id))? {
+        if wanted.asleep && wanted.seats.values().any(|slot| slot.host == *host) {
+            needed += slots::member_bytes(&datastores::running(controller, &wanted.app)?.1);
+        }
+    }
+    Ok(slots::memory_for(&controller.store, host, &new.wanted.app)?.is_some_and(|free| free >= needed))
+}
+
+/// Fail if a preview's datastore cannot start on the host that has its only copy.
+pub(crate) fn check_host(controller: &Controller, datastore: &Datastore) -> Result<(), ApiError> {
+    let store = &controller.store;
+    let needed = slots::member_bytes(&datastores::running(controller, &datastore.app)?.1);
+    let anew = "start with new data: run `slipway previews end BRANCH`, and push again";
+    for MemberSlot { host, .. } in datastore.seats.values() {
+        let place = format!("the preview's only copy of {} is on host {host}", datastore.name);
+        if PRESENCE.get(store, &[host.as_str()])?.is_none() {
+            let error = Fault::HostAbsent.error(format!("{place}, which is down"));
+            return Err(ApiError { retryable: true, ..error.hint(format!("wait for the host, or {anew}")) });
+        }
+        if let Some(free) = slots::memory_for(store, host, &datastore.app)?.filter(|free| *free < needed) {
+            let text = format!("{place}, which has {} MB of memory free, not {} MB", free >> 20, needed >> 20);
+            let error = Fault::NoMemoryLeft.error(text).hint(format!("scale down other apps on {host}, or {anew}"));
+            return Err(ApiError { retryable: false, ..error });
+        }
+    }
+    Ok(())
 }
 
 fn has_reflinks(controller: &Controller, host: &HostId) -> bool {

@@ -13,7 +13,7 @@ use types::cell::VolumeHome;
 use types::datastore::View;
 use types::host::{Host, HostState};
 use types::reservation::Work;
-use types::{ApiError, Fault, HostId, VolumeName};
+use types::{ApiError, AppId, Fault, HostId, VolumeName};
 
 use super::release::process_type;
 use crate::records::change::{By, Change};
@@ -36,14 +36,7 @@ pub(crate) fn accept_loss(store: &StoreClient, view: &View, mut change: Change) 
 /// Refuse more memory than the members' hosts have free. A member stops before its successor is placed, and cannot leave its volume.
 pub(crate) fn check_memory(store: &StoreClient, view: &View, member_bytes: u64) -> Result<(), ApiError> {
     for host in view.wanted.seats.values().map(|seat| &seat.host).into_set() {
-        let Some(record) = HOSTS.get(store, &[host.as_str()])? else { continue };
-        let mut free = record.value.capacity.memory_bytes;
-        for claim in CLAIMS.list(store, &[host.as_str()])?.0 {
-            let spec = claim.value.spec;
-            if spec.app != view.wanted.app {
-                free = free.saturating_sub(spec.resources.memory_bytes.unwrap_or(0));
-            }
-        }
+        let Some(free) = memory_for(store, host, &view.wanted.app)? else { continue };
         let members = view.wanted.seats.values().filter(|seat| seat.host == *host).count() as u64;
         let most = free / members;
         if member_bytes > most {
@@ -58,6 +51,19 @@ pub(crate) fn check_memory(store: &StoreClient, view: &View, member_bytes: u64) 
         }
     }
     Ok(())
+}
+
+/// The memory of a host that no other app than `datastore` holds.
+pub(crate) fn memory_for(store: &StoreClient, host: &HostId, datastore: &AppId) -> Result<Option<u64>, ApiError> {
+    let Some(record) = HOSTS.get(store, &[host.as_str()])? else { return Ok(None) };
+    let specs = CLAIMS.list(store, &[host.as_str()])?.0.into_iter().map(|claim| claim.value.spec);
+    let held = specs.filter(|spec| spec.app != *datastore).filter_map(|spec| spec.resources.memory_bytes).sum();
+    Ok(Some(record.value.capacity.memory_bytes.saturating_sub(held)))
+}
+
+/// The memory limit of each member.
+pub(crate) fn member_bytes(release: &Release) -> u64 {
+    release.processes.values().find_map(|spec| spec.resources.memory_bytes).unwrap_or(1)
 }
 
 /// The hosts that reservations leave to datastores.
@@ -108,7 +114,7 @@ pub(super) fn provide(
     lost: &BTreeSet<HostId>,
 ) -> Result<Change, ApiError> {
     let store = &controller.store;
-    let need = release.processes.values().find_map(|spec| spec.resources.memory_bytes).unwrap_or(1);
+    let need = member_bytes(release);
     let (present, ledgers) = (PRESENCE.list(store, &[])?.0, LEDGERS.list(store, &[])?.0);
     let fittest = api::cell::fittest(present.iter().map(|row| &row.value));
     let reservations = api::cell::reservations(store)?;

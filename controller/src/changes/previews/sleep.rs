@@ -4,15 +4,15 @@
 
 use std::time::Duration;
 
-use api::cell::{CLAIMS, PRESENCE, TASKS};
+use api::cell::{CLAIMS, TASKS};
 use api::objects::{ACTIVE_DEPLOYMENTS, COMPOSE_RUNS};
 use os::clock::WallTime;
 use types::app::App;
-use types::datastore::{Datastore, MemberSlot, Status, View};
+use types::datastore::{Status, View};
 use types::preview::{PreviewPhase, PreviewSleep};
 use types::{ApiError, AppId, Code, Fault, ProcessType};
 
-use crate::changes::datastores::preview::set_asleep;
+use crate::changes::datastores::preview::{check_host, set_asleep};
 use crate::records::change::{By, Change};
 use crate::records::formations::{self, Counts};
 use crate::records::state::Controller;
@@ -149,19 +149,6 @@ pub(crate) fn wait_for_datastores(controller: &Controller, id: &AppId) -> Result
                 Some(_) => Fault::DatastoreFailed.error(format!("datastore {} has failed{cause}", wanted.name)),
             };
             return Err(error.hint(format!("`slipway {} info` shows its state", wanted.kind.engine().command)));
-        }
-    }
-    Ok(())
-}
-
-/// A preview's datastore has one member, so it cannot run without that member's host.
-fn check_host(controller: &Controller, datastore: &Datastore) -> Result<(), ApiError> {
-    for MemberSlot { host, .. } in datastore.seats.values() {
-        if PRESENCE.get(&controller.store, &[host.as_str()])?.is_none() {
-            let error = Fault::HostAbsent
-                .error(format!("the preview's only copy of {} is on host {host}, which is down", datastore.name));
-            let hint = "wait for the host, or start with new data: run `slipway previews end BRANCH`, and push again";
-            return Err(ApiError { retryable: true, ..error.hint(hint) });
         }
     }
     Ok(())
