@@ -83,7 +83,8 @@ fn internal_login(url: &str) -> Option<(&str, &str)> {
 }
 
 /// The variables of `env` that have a login of a resource's `old` variables, with the new login. A user name in a variable of its own
-/// follows the password that is named like it, as `DB_USERNAME` does `DB_PASSWORD`.
+/// follows the password that is named like it, as `DB_USERNAME` does `DB_PASSWORD`. Without one, it follows a copy of the password
+/// that has no user name either, as `DB_USER` does `DATABASE_PASSWORD`.
 #[must_use]
 pub fn with_new_logins(old: &Map, new: &Map, env: &Map) -> Map {
     let mut changed = Map::new();
@@ -92,22 +93,35 @@ pub fn with_new_logins(old: &Map, new: &Map, env: &Map) -> Map {
             changed.insert(name.clone(), renewed);
         }
     }
-    let stem = |name: &str, words: &[&str]| {
-        let name = name.to_ascii_uppercase();
-        words.iter().find_map(|word| Some(name[..name.rfind(word)?].to_owned()))
-    };
+    let is_password = |name: &&String| stem(name, &PASSWORD_WORDS[1..]).is_some();
+    let (passwords, others): (Vec<_>, Vec<_>) = env.keys().partition(is_password);
+    let password_stems = Vec::from_iter(passwords.iter().filter_map(|name| stem(name, &PASSWORD_WORDS)));
+    let user_stems = Vec::from_iter(others.iter().filter_map(|name| stem(name, &USER_WORDS)));
     for (source, url) in old {
         let new_login = new.get(source).and_then(|url| internal_login(url));
         let (Some((old_user, old_password)), Some((user, _))) = (internal_login(url), new_login) else { continue };
         let passwords = env.iter().filter(|(_, value)| *value == old_password);
-        let stems = Vec::from_iter(passwords.filter_map(|(name, _)| stem(name, &["USER", "PASS", "PW", "SECRET"])));
+        let stems = Vec::from_iter(passwords.filter_map(|(name, _)| stem(name, &PASSWORD_WORDS)));
+        let has_unpaired_password = stems.iter().any(|stem| !user_stems.contains(stem));
+        let follows =
+            |stem: String| stems.contains(&stem) || (has_unpaired_password && !password_stems.contains(&stem));
         for (name, _) in env.iter().filter(|(_, value)| *value == old_user) {
-            if stem(name, &["USER", "UID", "LOGIN"]).is_some_and(|stem| stems.contains(&stem)) {
+            if stem(name, &USER_WORDS).is_some_and(follows) {
                 changed.insert(name.clone(), user.into());
             }
         }
     }
     changed
+}
+
+/// The words in the names of variables with a user name, and with a password. The first is for names such as `WP_USER_PW`.
+const USER_WORDS: [&str; 3] = ["USER", "UID", "LOGIN"];
+const PASSWORD_WORDS: [&str; 4] = ["USER", "PASS", "PW", "SECRET"];
+
+/// The part of a variable's name before the first of these words that it has.
+fn stem(name: &str, words: &[&str]) -> Option<String> {
+    let name = name.to_ascii_uppercase();
+    words.iter().find_map(|word| Some(name[..name.rfind(word)?].to_owned()))
 }
 
 /// A text that has a login of a resource's `old` variables, with the new login. That is a URL with the same login and server, such as

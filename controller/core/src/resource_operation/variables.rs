@@ -154,6 +154,20 @@ mod tests {
     }
 
     #[test]
+    fn replace_pairs_a_user_name_and_a_password_that_are_left_over() {
+        let env = |user: &str, password: &str| {
+            let url = format!("mysql://{user}:{password}@leader.db.internal:3306/app");
+            let others = [("CACHE_USER", "u1"), ("CACHE_PASSWORD", "another")];
+            (map(&[("URL", &url)]), map(&[&others[..], &[("DB_USER", user), ("DATABASE_PASSWORD", password)]].concat()))
+        };
+        let ((old, before), (new, after)) = (env("u1", "0123456789abcdef"), env("u2", "fedcba9876543210"));
+        let edit = Edit::Replace { old: &old, new: &new };
+        assert_eq!(edit.apply(&before), after);
+        let of_another_database = map(&[("DB_USER", "u1"), ("DATABASE_PASSWORD", "another")]);
+        assert_eq!(edit.apply(&of_another_database), of_another_database);
+    }
+
+    #[test]
     fn replace_without_the_old_values_matches_names() {
         let new = map(&[("URL", "new")]);
         let after = Edit::Replace { old: &new, new: &new }.apply(&map(&[("OTHER", "1"), ("URL", "old")]));
