@@ -167,7 +167,9 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
         Verb::Snapshot { name, snapshot } => snapshot_of(context, &patient, &app, &name, snapshot),
         Verb::Restore { snapshot, from_backup, at, consent } if from_backup || at.is_some() => {
             consent.confirm(&format!("replacing volume {snapshot} of {} with a backup", app.name), &snapshot)?;
-            crate::cluster::backups::restore_volume(context, &controller, &app, &snapshot, at.as_deref())
+            crate::cluster::backups::restore_volume(context, &controller, &app, &snapshot, at.as_deref())?;
+            standby::await_restore(&controller, &app, &snapshot);
+            Ok(())
         }
         Verb::Restore { snapshot, consent, .. } => {
             let (name, _) = split(&snapshot)?;
@@ -178,6 +180,7 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
             if let Some(kept) = kept {
                 term::note(&format!("undo: slipway volume restore {name}@{kept} --app {}", app.name));
             }
+            standby::await_restore(&controller, &app, name);
             Ok(())
         }
         Verb::Move(args) => moves::run(context, &controller, &app, &args),

@@ -8,6 +8,7 @@ use api::standbys::{LEASE_TTL, Standby, StandbyStatus};
 use clap::Args;
 use os::clock::WallTime;
 use rpc::Client;
+use stdx::Instant;
 use types::app::App;
 use types::{ApiError, Fault};
 
@@ -129,13 +130,36 @@ pub(super) fn set(context: &Context, controller: &Client, app: &App, args: &Set)
     Ok(())
 }
 
+/// Wait until a volume's standby, if it has one, has the contents that a restore has just put there.
+pub(super) fn await_restore(controller: &Client, app: &App, name: &str) {
+    let restored = os::clock::now();
+    let wait = || -> Result<()> {
+        if status(&follower(app), controller, app, name)?.is_some() {
+            await_copy_since(controller, app, name, Some(restored))?;
+        }
+        Ok(())
+    };
+    if let Err(error) = wait() {
+        term::note(&format!("warning: a promotion of the standby may undo this restore: {error}"));
+    }
+}
+
+fn follower(app: &App) -> Follower {
+    Follower::new(format!("the copy continues; `slipway volume --app {}` shows its progress", app.name))
+}
+
 pub(crate) fn await_copy(controller: &Client, app: &App, name: &str) -> Result<StandbyStatus> {
-    let follower = Follower::new(format!("the copy continues; `slipway volume --app {}` shows its progress", app.name));
+    await_copy_since(controller, app, name, None)
+}
+
+fn await_copy_since(controller: &Client, app: &App, name: &str, since: Option<Instant>) -> Result<StandbyStatus> {
+    let follower = follower(app);
     let mut healthy_at = os::clock::now();
     loop {
+        let lag_max = since.map_or(Duration::MAX, |since| os::clock::now().since(since));
         let status = status(&follower, controller, app, name)?
             .ok_or_else(|| Fault::Conflict.error("the standby was removed meanwhile"))?;
-        if status.report.lag_ms.is_some() {
+        if status.report.lag_ms.is_some_and(|lag_ms| Duration::from_millis(lag_ms) < lag_max) {
             term::passing_ends();
             return Ok(status);
         }
