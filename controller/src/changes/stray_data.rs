@@ -2,12 +2,15 @@
 
 use std::io::ErrorKind;
 
+use api::cell::{CLAIMS, PRESENCE};
 use api::controller::NewScale;
 use api::host::STRAY_DATA;
+use api::objects::APPS;
 use controller_core::deployment;
 use rpc::CallError;
+use stdx::IntoTree as _;
 use types::app::App;
-use types::cell::StrayData;
+use types::cell::{STRAY_DATA_HOURS, StrayData};
 use types::{ApiError, Code, HostId, JobId, ProcessType};
 
 use crate::limits::STRAY_DATA_WAIT;
@@ -71,6 +74,37 @@ pub(crate) fn first_of(
         found.map(|found| deployment::strays((&release, image), *job, &found, &[]).into_iter().next()).transpose()
     };
     Ok(asked.iter().zip(of_jobs(controller, &asked)).find_map(first).transpose())
+}
+
+/// The warnings for a drain of a host. One job of each process type there is searched.
+pub(crate) fn before_draining(controller: &Controller, host: &str) -> Result<Vec<String>, ApiError> {
+    let store = &controller.store;
+    if PRESENCE.get(store, &[host])?.is_none() {
+        return Ok(Vec::new());
+    }
+    let claims = CLAIMS.list(store, &[host])?.0.into_iter().map(|row| row.value);
+    let kinds = claims.map(|claim| (claim.spec.app, claim.spec.process_type, claim.host)).into_set();
+    let mut warnings = Vec::new();
+    for (app, kind, host) in kinds {
+        let Some(app) = APPS.get(store, &[app.as_str()])?.map(|row| row.value) else { continue };
+        if app.is_system() || app.datastore().is_some() {
+            continue;
+        }
+        match first_of(controller, (&app, kind.as_str()), Some(&host))? {
+            Ok(None) => {}
+            Ok(Some(deployment::Stray { what, command, then })) => warnings.push(format!(
+                "warning: {kind} of {app} has written {what}, outside any volume, and starts anew without these files\n  \
+                 they are kept for {STRAY_DATA_HOURS} hours; to keep them for good: `slipway {command} --app {app}`{then}",
+                app = app.name
+            )),
+            // One timeout is enough.
+            Err(_) => {
+                warnings.push(format!("warning: {host} gave no answer, so further jobs may have data outside their volumes"));
+                break;
+            }
+        }
+    }
+    Ok(warnings)
 }
 
 /// The warnings for a stop of all of an app's jobs.

@@ -430,3 +430,14 @@ fn single_job_with_a_database_outside_any_volume_is_not_promised_its_data() {
     std::fs::write(world.dir.path().join(crate::host::STRAY), "").unwrap();
     assert_eq!(lost_s(), None);
 }
+
+#[test]
+fn drain_names_the_data_outside_volumes_of_a_process_type_with_several_jobs() {
+    let world = World::new();
+    world.blog(2);
+    let warnings = || world.client.call(&api::controller::HOST_STRAY_DATA, &[HOST], &()).unwrap();
+    assert_eq!(warnings(), [""; 0]);
+    std::fs::write(world.dir.path().join(crate::host::STRAY), "").unwrap();
+    let [warning] = &warnings()[..] else { panic!("{:?}", warnings()) };
+    has(warning, &["web of blog has written", "--copy"]);
+}

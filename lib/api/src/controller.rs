@@ -812,6 +812,8 @@ endpoints! {
     CLUSTER: get "/cluster", Needs::Cluster, () => ClusterStatus, READS;
     /// List the hosts with their capacity and its reserved part.
     HOSTS: get "/hosts", Needs::Cluster, () => Vec<HostSummary>, READS;
+    /// Search a host's jobs for data outside their volumes, which a drain would leave behind. Returns warnings.
+    HOST_STRAY_DATA: get "/hosts/:host/stray-data", Needs::Cluster, () => Vec<String>, READS;
     /// Start to move all jobs and volumes away from a host.
     HOST_DRAIN: post "/hosts/:host/drain", Needs::Cluster, () => HostSummary, changes("drained the host {0}");
     /// Let a drained host take jobs again.

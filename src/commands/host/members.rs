@@ -111,12 +111,12 @@ pub(super) fn drain(config: &Config, host: &str, wait: bool) -> Result<()> {
     let start = os::clock::now();
     let is_here = PRESENCE.get(&store, &[host])?.is_some();
     let controller = Client::service(&config.run_dir, api::controller::SERVICE).timeout(Some(FILES_TIMEOUT));
-    let warnings = cli::cluster::doctor::protect::warnings_of_files(&controller);
+    let warnings = controller.call(&api::controller::HOST_STRAY_DATA, &[host], &());
     let (id, others) = drain::start(config, &store, host)?;
     if warnings.is_err() {
         term::note("warning: it is unknown which jobs have data outside their volumes: the controller gave no answer");
     }
-    for (_, warning) in warnings.iter().flatten().filter(|(host, _)| *host == id) {
+    for warning in warnings.iter().flatten() {
         term::note(warning);
     }
     term::note("files that jobs have written outside their volumes do not move with them");

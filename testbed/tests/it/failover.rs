@@ -175,6 +175,15 @@ fn cluster_volume_outlives_the_loss_of_either_of_its_directories() {
     wait_until("a new copy", PATIENCE, || is_whole().then_some(()));
     let _ = volumes::protected(host);
 
+    let _ = volumes::volume(host, &["snapshot", "data", "clean"]).ok();
+    let _ = run(host, "--app notes scale web=0").ok();
+    let _ = run(host, "--app notes run --volume data:/data -- touch /data/mistake").ok();
+    let has_mistake = || target.inside("ls", &[&copy]).ok().contains("mistake");
+    wait_until("the mistake to be copied", PATIENCE, || has_mistake().then_some(()));
+    let _ = volumes::volume(host, &["restore", "data@clean", "--yes"]).ok();
+    assert!(!has_mistake(), "a promotion would undo the restore");
+    let _ = run(host, "--app notes scale web=1").ok();
+
     let _ = source.inside("rm", &["-r", &original]).ok();
     await_output(host, "--app notes volume", &["by a promotion"]);
     let _ = volumes::last_note(host, os::clock::now());
@@ -198,10 +207,7 @@ fn cluster_promotion_takes_a_new_volume_along_and_a_drain_names_other_files() {
     keeper.deploy(&[]);
     let jobs = host.json(&["ps", "--app", "keeper"]);
     let drained = host.slipway(&["host", "drain", jobs[0]["host_id"].as_str().unwrap(), "--no-wait"]).to_string();
-    assert!(
-        drained.contains("process web of keeper starts anew without its data") && drained.contains("--copy"),
-        "{drained}"
-    );
+    assert!(drained.contains("web of keeper has written") && drained.contains("--copy"), "{drained}");
 }
 
 /// Deleted volumes on other hosts do not attract a new one, and one that is on another host is not attached.

@@ -62,31 +62,6 @@ pub(super) fn losses(controller: &Client) -> Result<types::host_loss::HostLossRe
     controller.clone().timeout(Some(SEARCH_TIMEOUT)).call_query(&endpoints::HOST_LOSS, &[], &[("files", "1")], &())
 }
 
-/// The warnings for each host about data that its jobs have outside their volumes.
-///
-/// # Errors
-/// If the controller does not answer in time.
-pub fn warnings_of_files(controller: &Client) -> Result<Vec<(types::HostId, String)>, rpc::CallError> {
-    let report = controller.call_query(&endpoints::HOST_LOSS, &[], &[("files", "1")], &())?;
-    let mut warnings = Vec::new();
-    for loss in &report.apps {
-        // A process type has no other data to lose.
-        for risk in loss.risks.iter().filter(|risk| risk.part.starts_with("process ") && risk.cost.data_s.is_none()) {
-            let cause = risk.cause.as_deref().unwrap_or_default();
-            let warning = format!(
-                "warning: {} of {} starts anew without its data: {cause}\n  \
-                 the files are kept for {} hours; to keep them for good: `{}`",
-                risk.part,
-                loss.app,
-                types::cell::STRAY_DATA_HOURS,
-                risk.command
-            );
-            warnings.push((risk.host.clone(), warning));
-        }
-    }
-    Ok(warnings)
-}
-
 /// After a host has joined, list what could now survive the loss of a host, and does not.
 pub fn note_unprotected(controller: &Client) {
     // The join has succeeded in any case, and `doctor` says the same.

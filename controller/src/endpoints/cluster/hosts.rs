@@ -12,6 +12,7 @@ use rpc_server::serve::Call;
 use types::ApiError;
 use types::host::HostState;
 
+use crate::changes::stray_data;
 use crate::records::audit;
 use crate::records::state::Controller;
 
@@ -22,6 +23,7 @@ pub(crate) fn with_endpoints(service: Service<Controller>) -> Service<Controller
     service
         .on(&endpoints::HOSTS, |c, _, ()| list(c))
         .on(&endpoints::HOST_DRAIN, |c, call, ()| change(c, call, &operator::DRAIN))
+        .on(&endpoints::HOST_STRAY_DATA, |c, call, ()| stray_data::before_draining(c, call.param(0)))
         .on(&endpoints::HOST_UNDRAIN, |c, call, ()| change(c, call, &operator::UNDRAIN))
         .on(&endpoints::INVITATION_CREATE, |c, call, ()| invite(c, call))
 }
