@@ -102,7 +102,11 @@ pub fn with_new_logins(old: &Map, new: &Map, env: &Map) -> Map {
         let (Some((old_user, old_password)), Some((user, _))) = (internal_login(url), new_login) else { continue };
         let passwords = env.iter().filter(|(_, value)| *value == old_password);
         let stems = Vec::from_iter(passwords.filter_map(|(name, _)| stem(name, &PASSWORD_WORDS)));
-        let has_unpaired_password = stems.iter().any(|stem| !user_stems.contains(stem));
+        // The first user of every datastore has the same name.
+        let may_be_anothers = env.values().filter_map(|url| internal_login(url)).any(|(user, password)| {
+            user == old_user && password != old_password && env.values().any(|value| value == password)
+        });
+        let has_unpaired_password = !may_be_anothers && stems.iter().any(|stem| !user_stems.contains(stem));
         let follows =
             |stem: String| stems.contains(&stem) || (has_unpaired_password && !password_stems.contains(&stem));
         for (name, _) in env.iter().filter(|(_, value)| *value == old_user) {

@@ -163,8 +163,10 @@ mod tests {
         let ((old, before), (new, after)) = (env("u1", "0123456789abcdef"), env("u2", "fedcba9876543210"));
         let edit = Edit::Replace { old: &old, new: &new };
         assert_eq!(edit.apply(&before), after);
-        let of_another_database = map(&[("DB_USER", "u1"), ("DATABASE_PASSWORD", "another")]);
-        assert_eq!(edit.apply(&of_another_database), of_another_database);
+        let mut with_another_database = before;
+        let url = "postgres://u1:00112233445566778899@leader.other.internal:5432/app";
+        with_another_database.extend(map(&[("OTHER_URL", url), ("OTHER_PASSWORD", "00112233445566778899")]));
+        assert_eq!(edit.apply(&with_another_database)["DB_USER"], "u1");
     }
 
     #[test]
