@@ -181,11 +181,12 @@ fn cluster_volume_outlives_the_loss_of_either_of_its_directories() {
     let has_mistake = || target.inside("ls", &[&copy]).ok().contains("mistake");
     wait_until("the mistake to be copied", PATIENCE, || has_mistake().then_some(()));
     let _ = volumes::volume(host, &["restore", "data@clean", "--yes"]).ok();
-    assert!(!has_mistake(), "a promotion would undo the restore");
-    let _ = run(host, "--app notes scale web=1").ok();
 
     let _ = source.inside("rm", &["-r", &original]).ok();
+    let _ = run(host, "--app notes scale web=1 --no-wait").ok();
     await_output(host, "--app notes volume", &["by a promotion"]);
+    let files = target.inside("ls", &[&format!("{}/volumes/{volume}", target.path("data").display())]).ok();
+    assert!(!files.contains("mistake"), "the promotion has undone the restore");
     let _ = volumes::last_note(host, os::clock::now());
     volumes::check(host);
     new_volumes_join_the_promoted_one(&hosts, standby.to.as_ref().unwrap().as_str());

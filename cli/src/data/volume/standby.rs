@@ -134,8 +134,11 @@ pub(super) fn set(context: &Context, controller: &Client, app: &App, args: &Set)
 pub(super) fn await_restore(controller: &Client, app: &App, name: &str) {
     let restored = os::clock::now();
     let wait = || -> Result<()> {
-        if status(&follower(app), controller, app, name)?.is_some() {
-            await_copy_since(controller, app, name, Some(restored))?;
+        let Some(before) = status(&follower(app), controller, app, name)? else { return Ok(()) };
+        if await_copy_since(controller, app, name, Some(restored))?.standby.promoted != before.standby.promoted {
+            term::note(&format!(
+                "warning: the standby was promoted meanwhile, so {name} may have its earlier contents"
+            ));
         }
         Ok(())
     };
