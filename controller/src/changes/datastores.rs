@@ -8,7 +8,7 @@ pub(crate) mod release;
 pub(crate) mod slots;
 pub(crate) mod tool;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::controller::NewDatastore;
 use api::datastore;
@@ -18,7 +18,7 @@ use types::access::Principal;
 use types::app::{App, Map, Release, Strategy};
 use types::datastore::{BucketUrl, Datastore, Kind, META_DATASTORE, Origin, PostgresSpec, Source, View};
 use types::provider::Provider;
-use types::{ApiError, Fault, ResourceId, ServiceName};
+use types::{ApiError, Fault, HostId, ResourceId, ServiceName};
 
 use crate::changes::{self, resources};
 use crate::records::apps::{self, services};
@@ -149,6 +149,8 @@ pub(crate) struct Draft {
     memory: u64,
     /// The release of the datastore in this cluster that it is a fork of.
     parent: Option<Release>,
+    /// The hosts that get none of its members.
+    avoided: BTreeSet<HostId>,
 }
 
 /// Check the settings of a new datastore, and the caller's permission to use them. Nothing is written.
@@ -188,7 +190,7 @@ pub(crate) fn draft(
     let parent = origin(controller, by, provider, &new, &mut wanted, &mut env)?;
     // A fork may have less memory than its origin.
     fit_to_memory(&mut wanted, memory)?;
-    Ok(Draft { new, app, wanted, env, memory, parent })
+    Ok(Draft { new, app, wanted, env, memory, parent, avoided: BTreeSet::new() })
 }
 
 /// Make a datastore. It does not wait for its members.
@@ -215,7 +217,7 @@ fn create(
     extend: &dyn Fn(Change) -> Result<Change, ApiError>,
 ) -> Result<Datastore, ApiError> {
     let store = &controller.store;
-    let Draft { new, app, mut wanted, env, memory, parent } = draft;
+    let Draft { new, app, mut wanted, env, memory, parent, avoided } = draft;
     fork::back_up_source(controller, &wanted)?;
     let members = wanted.members;
     let artifacts = match parent {
@@ -248,7 +250,7 @@ fn create(
             );
         }
         let change = services::claim(store, change, &app, services::of_release(&app, &first))?;
-        let (change, seated) = found(controller, change, &app, (&first, &artifacts), wanted.clone())?;
+        let (change, seated) = found(controller, change, &app, (&first, &artifacts), wanted.clone(), &avoided)?;
         if seated < usize::from(members) {
             slots::check_reserved(store)?;
             let error = Fault::NoMemoryLeft
@@ -329,8 +331,9 @@ fn found(
     app: &App,
     runs: (&Release, &[types::app::Artifact]),
     wanted: Datastore,
+    avoided: &BTreeSet<HostId>,
 ) -> Result<(Change, usize), ApiError> {
-    let names: std::collections::BTreeSet<_> = wanted.services().into_iter().map(|(name, _)| name).into_set();
+    let names: BTreeSet<_> = wanted.services().into_iter().map(|(name, _)| name).into_set();
     let change = services::claim(&controller.store, change, app, names.clone())?.with(|txn| {
         // Routers let connections wait while there is no leader.
         let txn = api::discovery::WANTED.put_in(txn, &[app.id.as_str(), "datastore"], &names);
@@ -340,7 +343,7 @@ fn found(
     });
     let mut view =
         View { revision: 0, wanted, wanted_revision: 0, state: None, state_revision: 0, members: BTreeMap::new() };
-    let change = slots::provide(controller, change, app, runs, &mut view, &[].into())?;
+    let change = slots::provide(controller, change, app, runs, &mut view, avoided)?;
     Ok((datastores::want(change, &view.wanted), view.wanted.seats.len()))
 }
 
@@ -366,7 +369,8 @@ pub(crate) fn restore(
     let wanted = Datastore { members, source, seats: BTreeMap::new(), parent: None, request: None, ..wanted.clone() };
     let app = App { release: Some(release.id.clone()), ..app };
     let change = Change::new().with(|txn| APPS.put_in(txn, &[app.id.as_str()], &app));
-    let (change, _) = found(controller, change, &app, (release, &controller.artifacts(release)?), wanted)?;
+    let (change, _) =
+        found(controller, change, &app, (release, &controller.artifacts(release)?), wanted, &BTreeSet::new())?;
     Ok((change, (!has_bucket).then(|| format!("{} starts empty: this backup does not include its data", app.name))))
 }
 

@@ -4,6 +4,7 @@
 //! busy primary for too long, so the member copies its database while it runs. If that host lacks the memory or the disk space, or the
 //! member is of an earlier version, the fork is restored from the source's backups on any host.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::cell::{PRESENCE, VOLUMES};
@@ -71,7 +72,12 @@ pub(crate) fn provide(
     let id = copy_id(app, model);
     let source = datastores::view(controller, model.id.as_str())?;
     if api::datastore::view(&controller.store, id.as_str())?.is_none() {
-        let draft = plan(controller, app, provider, &source, &id, content)?;
+        let mut draft = plan(controller, app, provider, &source, &id, content)?;
+        for host in promised(controller, app)?.into_keys() {
+            if !has_memory(controller, app, &host, &draft)? {
+                draft.avoided.insert(host);
+            }
+        }
         let mut resource = Resource {
             id: id.clone(),
             provider: provider.id.clone(),
@@ -151,14 +157,21 @@ fn draft_of(
     Ok(draft)
 }
 
-/// Whether `host` can run a new member beside the preview's earlier copies, which hold no memory until they all start.
-fn has_memory(controller: &Controller, app: &App, host: &HostId, new: &Draft) -> Result<bool, ApiError> {
-    let mut needed = new.memory;
+/// The memory that a preview's earlier copies need on each host. They hold none until they all start.
+fn promised(controller: &Controller, app: &App) -> Result<BTreeMap<HostId, u64>, ApiError> {
+    let mut bytes = BTreeMap::new();
     for View { wanted, .. } in previews::datastores(&controller.store, previews::group_of(app).unwrap_or(&app.id))? {
-        if wanted.asleep && wanted.seats.values().any(|slot| slot.host == *host) {
-            needed += slots::member_bytes(&datastores::running(controller, &wanted.app)?.1);
+        if let (true, Some(slot)) = (wanted.asleep, wanted.seats.get(&SLOT)) {
+            let release = datastores::running(controller, &wanted.app)?.1;
+            *bytes.entry(slot.host.clone()).or_default() += slots::member_bytes(&release);
         }
     }
+    Ok(bytes)
+}
+
+/// Whether `host` can run a new member beside those copies.
+fn has_memory(controller: &Controller, app: &App, host: &HostId, new: &Draft) -> Result<bool, ApiError> {
+    let needed = new.memory + promised(controller, app)?.get(host).unwrap_or(&0);
     Ok(slots::memory_for(&controller.store, host, &new.wanted.app)?.is_some_and(|free| free >= needed))
 }
 

@@ -104,7 +104,7 @@ pub(crate) fn tend(controller: &Controller, id: &str, lost: &BTreeSet<HostId>) -
     tended.map(drop)
 }
 
-/// Plan the seats of `view` anew, and have volumes and formation follow.
+/// Plan the seats of `view` anew, and have volumes and formation follow. The hosts of `lost` keep none and get none.
 pub(super) fn provide(
     controller: &Controller,
     mut change: Change,
@@ -121,7 +121,8 @@ pub(super) fn provide(
     let berth = |host: types::host::Host| {
         let held = ledgers.iter().find(|row| row.id == host.id.as_str()).map_or(0, |row| row.value.held.memory_bytes);
         let is_admitted = reservations.admits(&host.id, Work::Datastore);
-        let is_open = host.state == HostState::Up && fittest.contains(&host.id) && is_admitted;
+        let is_open =
+            host.state == HostState::Up && fittest.contains(&host.id) && is_admitted && !lost.contains(&host.id);
         let room = if is_open { host.capacity.memory_bytes.saturating_sub(held) / need } else { 0 };
         let is_draining = host.state == HostState::Draining && !host.restarting;
         let is_left = is_draining || lost.contains(&host.id) || !is_admitted;
