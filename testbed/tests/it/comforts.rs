@@ -70,7 +70,7 @@ fn shared_files_go_into_jobs_and_out() {
 }
 
 /// Fields whose names people choose.
-const MAPS: [&str; 6] = ["distributions", "meta", "env", "old_processes", "tags", "trouble"];
+const MAPS: [&str; 7] = ["answers", "distributions", "meta", "env", "old_processes", "tags", "trouble"];
 
 /// Objects of the API that grow too often to be listed here, too.
 const UNLISTED: [&str; 3] = ["spec", "processes", "header"];
