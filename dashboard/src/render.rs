@@ -16,7 +16,7 @@ const TEMPLATES: &[(&str, &str)] = &templates!(
     "layout" "parts" "message" "sign-in" "overview" "new" "app" "app-overview" "job" "logs" "log-lines" "history"
     "release" "build" "project" "catalog" "catalog-file" "config" "config-preview" "domains" "databases" "database" "tasks" "volumes"
     "run" "github" "terminal" "settings" "hosts" "host" "backups" "alerts" "access" "sessions" "audit" "error" "rows" "secret"
-    "rollback-warning" "previews" "repository" "promotion" "people" "person" "account" "device" "credentials" "confirm" "requests"
+    "anyway" "previews" "repository" "promotion" "people" "person" "account" "device" "credentials" "confirm" "requests"
 );
 
 /// Templates are compiled at their first use.

@@ -59,24 +59,36 @@ fn of_job(controller: &Controller, (kind, job): (&ProcessType, &JobId)) -> Found
 /// The first such data of a process type's jobs, or of those on one host, or else the warning that it is unknown.
 pub(crate) fn first_of(
     controller: &Controller,
-    (app, kind): (&App, &str),
+    process: (&App, &str),
     host: Option<&HostId>,
 ) -> Result<Result<Option<deployment::Stray>, String>, ApiError> {
+    Ok(all_of(controller, process, host)?.into_iter().next().transpose())
+}
+
+fn all_of(
+    controller: &Controller,
+    (app, kind): (&App, &str),
+    host: Option<&HostId>,
+) -> Result<Vec<Result<deployment::Stray, String>>, ApiError> {
     let mut jobs = controller.view.jobs(&controller.store, &app.id)?;
     jobs.retain(|job| job.process_type.as_str() == kind && job.state == "up");
     jobs.retain(|job| host.is_none() || job.id.host().as_ref() == host);
-    let Some(release) = app.release.as_ref().filter(|_| !jobs.is_empty()) else { return Ok(Ok(None)) };
+    let Some(release) = app.release.as_ref().filter(|_| !jobs.is_empty()) else { return Ok(Vec::new()) };
     let release = controller.release(release.as_str())?.value;
     let artifacts = controller.artifacts(&release)?;
     let image = artifacts.iter().find_map(|artifact| artifact.image.as_ref());
     let asked = Vec::from_iter(jobs.iter().take(JOBS_MAX).map(|job| (&job.process_type, &job.id)));
-    let first = |(job, found): (&(&ProcessType, &JobId), Found)| {
-        found.map(|found| deployment::strays((&release, image), *job, &found, &[]).into_iter().next()).transpose()
-    };
-    Ok(asked.iter().zip(of_jobs(controller, &asked)).find_map(first).transpose())
+    let mut all = Vec::new();
+    for (job, found) in asked.iter().zip(of_jobs(controller, &asked)) {
+        match found {
+            Ok(found) => all.extend(deployment::strays((&release, image), *job, &found, &[]).into_iter().map(Ok)),
+            Err(unknown) => all.push(Err(unknown)),
+        }
+    }
+    Ok(all)
 }
 
-/// The warnings for a drain of a host. One job of each process type there is searched.
+/// The warnings for a drain of a host.
 pub(crate) fn before_draining(controller: &Controller, host: &str) -> Result<Vec<String>, ApiError> {
     let store = &controller.store;
     if PRESENCE.get(store, &[host])?.is_none() {
@@ -84,25 +96,26 @@ pub(crate) fn before_draining(controller: &Controller, host: &str) -> Result<Vec
     }
     let claims = CLAIMS.list(store, &[host])?.0.into_iter().map(|row| row.value);
     let kinds = claims.map(|claim| (claim.spec.app, claim.spec.process_type, claim.host)).into_set();
+    let deadline = os::clock::now().after(STRAY_DATA_WAIT);
     let mut warnings = Vec::new();
     for (app, kind, host) in kinds {
         let Some(app) = APPS.get(store, &[app.as_str()])?.map(|row| row.value) else { continue };
         if app.is_system() || app.datastore().is_some() {
             continue;
         }
-        match first_of(controller, (&app, kind.as_str()), Some(&host))? {
-            Ok(None) => {}
-            Ok(Some(deployment::Stray { what, command, then })) => warnings.push(format!(
+        if os::clock::now() > deadline {
+            warnings.push(format!("warning: further jobs on {host} were not searched for data outside their volumes"));
+            break;
+        }
+        let warning = |deployment::Stray { what, command, then }| {
+            format!(
                 "warning: {kind} of {app} has written {what}, outside any volume, and starts anew without these files\n  \
                  they are kept for {STRAY_DATA_HOURS} hours; to keep them for good: `slipway {command} --app {app}`{then}",
                 app = app.name
-            )),
-            // One timeout is enough.
-            Err(_) => {
-                warnings.push(format!("warning: {host} gave no answer, so further jobs may have data outside their volumes"));
-                break;
-            }
-        }
+            )
+        };
+        let found = all_of(controller, (&app, kind.as_str()), Some(&host))?;
+        warnings.extend(found.into_iter().map(|found| found.map_or_else(|unknown| unknown, warning)));
     }
     Ok(warnings)
 }

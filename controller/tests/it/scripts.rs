@@ -438,6 +438,7 @@ fn drain_names_the_data_outside_volumes_of_a_process_type_with_several_jobs() {
     let warnings = || world.client.call(&api::controller::HOST_STRAY_DATA, &[HOST], &()).unwrap();
     assert_eq!(warnings(), [""; 0]);
     std::fs::write(world.dir.path().join(crate::host::STRAY), "").unwrap();
-    let [warning] = &warnings()[..] else { panic!("{:?}", warnings()) };
-    has(warning, &["web of blog has written", "--copy"]);
+    let [one, other] = &warnings()[..] else { panic!("{:?}", warnings()) };
+    assert_ne!(one, other);
+    has(one, &["web of blog has written", "--copy"]);
 }

@@ -94,7 +94,8 @@ pub(super) fn roll_back(request: &Request<'_>, form: &Form) -> Result<Outcome, A
     let env = renewed.as_ref().map_or(&target.env, |new| &new.env);
     let warnings = Vec::from_iter(next_release::lost_resources(&resources, &current.env, env));
     if !warnings.is_empty() && form.text("anyway").is_empty() {
-        return Ok(Outcome::Show("rollback-warning", json!({ "warnings": warnings })));
+        let heading = "The app would lose its connection to a database.";
+        return Ok(Outcome::Show("anyway", json!({ "heading": heading, "action": "Roll back", "reasons": warnings })));
     }
     let new = NewDeployment { id, deployment: os::entropy::uuid(), how: HowToDeploy::default() };
     request.api.call(&endpoints::DEPLOY, &[app], &new)?;

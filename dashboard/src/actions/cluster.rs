@@ -18,10 +18,22 @@ pub(super) fn invite(request: &Request<'_>) -> Result<Outcome, ApiError> {
 }
 
 pub(super) fn drain(request: &Request<'_>, form: &Form, progress: &mut Progress<'_, '_>) -> Result<Outcome, ApiError> {
-    form.confirm(request.param(0))?;
+    let host = request.param(0);
+    form.confirm(host)?;
     // Copying blobs can take longer than the router waits for the start of a response.
     progress.write("");
-    let summary = request.api.clone().timeout(None).call(&endpoints::HOST_DRAIN, &[request.param(0)], &())?;
+    let api = request.api.clone().timeout(None);
+    if form.text("anyway").is_empty() {
+        let reasons = api
+            .call(&endpoints::HOST_STRAY_DATA, &[host], &())
+            .unwrap_or_else(|error| vec![format!("It is unknown which jobs have such files: {error}")]);
+        if !reasons.is_empty() {
+            let heading = "Files outside volumes do not move with their jobs.";
+            let data = json!({ "heading": heading, "action": "Drain", "reasons": reasons, "confirm": host });
+            return Ok(Outcome::Show("anyway", data));
+        }
+    }
+    let summary = api.call(&endpoints::HOST_DRAIN, &[host], &())?;
     Ok(Outcome::Done(format!("{} is draining", summary.host.id)))
 }
 

@@ -113,8 +113,8 @@ pub(super) fn drain(config: &Config, host: &str, wait: bool) -> Result<()> {
     let controller = Client::service(&config.run_dir, api::controller::SERVICE).timeout(Some(FILES_TIMEOUT));
     let warnings = controller.call(&api::controller::HOST_STRAY_DATA, &[host], &());
     let (id, others) = drain::start(config, &store, host)?;
-    if warnings.is_err() {
-        term::note("warning: it is unknown which jobs have data outside their volumes: the controller gave no answer");
+    if let Err(error) = &warnings {
+        term::note(&format!("warning: it is unknown which jobs have data outside their volumes: {error}"));
     }
     for warning in warnings.iter().flatten() {
         term::note(warning);
