@@ -30,6 +30,9 @@ const SHARE_MIN: f64 = 0.33;
 /// The same for a job with a cluster, which needs a core at once when a lease is due.
 const CLUSTER_SHARE_MIN: f64 = 0.5;
 
+/// The share above which a cluster test starts before the others, in cores.
+const WIDE_SHARE: f64 = 0.75;
+
 /// The groups of jobs, in their order. One ends before the next begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -88,6 +91,11 @@ impl Row {
         (cpu / elapsed.max(1.0)).max(least)
     }
 
+    /// Whether it is a cluster test that never fits in the place of an ordinary one. Unless it starts first, it runs alone at the end.
+    fn is_wide(&self) -> bool {
+        self.stage() == Stage::Clusters && self.share() > WIDE_SHARE
+    }
+
     fn seconds(&self) -> f64 {
         self.elapsed_seconds.unwrap_or(UNKNOWN_SECONDS)
     }
@@ -115,7 +123,7 @@ pub(super) fn jobs<B: Clone>(listings: &[Listing<B>], table: &Table) -> Vec<Job<
     }
     let mut jobs = Vec::from_iter(jobs.into_values());
     jobs.sort_by(|one, other| other.row.seconds().total_cmp(&one.row.seconds()));
-    jobs.sort_by_key(|job| !job.row.fills_cache());
+    jobs.sort_by_key(|job| (!job.row.fills_cache(), !job.row.is_wide()));
     jobs
 }
 
@@ -235,6 +243,13 @@ mod tests {
         let jobs = jobs(&listings, &Table::parse(&rows).unwrap());
         assert!(jobs[0].row.fills_cache());
         assert_eq!(labels(&jobs[1..]), ["net it long", "net it *", "net it short"]);
+    }
+
+    #[test]
+    fn cluster_test_that_needs_a_whole_core_starts_before_longer_ones() {
+        let table = Table::parse(&format!("all - 900 {CLUSTER} long\nall 50 50 {CLUSTER} wide")).unwrap();
+        let jobs = jobs(&[listing(CLUSTER, &["long", "wide"])], &table);
+        assert_eq!(Vec::from_iter(jobs.into_iter().map(|job| job.row.pattern)), ["wide", "long"]);
     }
 
     #[test]
