@@ -50,7 +50,8 @@ class Store:
             return
         login = {"host": host, "port": port, "user": USER, "password": PASSWORD, "database": "app"}
         if ENGINE == "mysql":
-            self.cursor = pymysql.connect(autocommit=True, connect_timeout=1, **login).cursor()
+            # With TLS, PyMySQL loads all CA certificates for each connection. On a busy machine that outlasts ROUTE_SILENCE_S.
+            self.cursor = pymysql.connect(autocommit=True, connect_timeout=1, ssl_disabled=True, **login).cursor()
         else:
             connection = psycopg2.connect(connect_timeout=2, **login)
             connection.autocommit = True
