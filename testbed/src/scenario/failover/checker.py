@@ -50,7 +50,7 @@ class Store:
             return
         login = {"host": host, "port": port, "user": USER, "password": PASSWORD, "database": "app"}
         if ENGINE == "mysql":
-            # With TLS, PyMySQL loads all CA certificates for each connection. On a busy machine that outlasts ROUTE_SILENCE_S.
+            # With TLS, PyMySQL loads all CA certificates for each connection.
             self.cursor = pymysql.connect(autocommit=True, connect_timeout=1, ssl_disabled=True, **login).cursor()
         else:
             connection = psycopg2.connect(connect_timeout=2, **login)
@@ -85,11 +85,14 @@ class Writer(threading.Thread):
             self.active_at = time.time()
             with contextlib.suppress(OSError, psycopg2.Error, pymysql.Error, redis.RedisError):
                 store = Store(self.address)
-                while not self.is_replaced:
+                # A writer that was replaced while it connected still writes once, or slow connections would prevent all writes.
+                while True:
                     name, self.active_at = uuid.uuid4().hex, time.time()
                     store.add(name)
                     os.write(self.history, f"{self.address} {self.active_at} {time.time()} {name}\n".encode())
                     time.sleep(self.rest_s)
+                    if self.is_replaced:
+                        break
             time.sleep(0.25)
 
 
