@@ -24,7 +24,7 @@ def connect(engine):
         import pymysql
 
         url = urlsplit(os.environ["MYSQL_URL"])
-        # With TLS, PyMySQL loads all CA certificates for each connection, which takes most of a request's time.
+        # With TLS, PyMySQL loads all CA certificates for each connection.
         login = {"user": url.username, "password": url.password, "ssl_disabled": True}
         return pymysql.connect(host=url.hostname, port=url.port, database=url.path[1:], connect_timeout=2, **login)
     import pg8000.dbapi
