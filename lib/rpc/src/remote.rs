@@ -180,7 +180,7 @@ impl Remote {
         };
         match &self.login {
             None => Ok(stream),
-            Some(login) => login.wrap(stream),
+            Some(login) => login.wrap(address, stream),
         }
     }
 }

@@ -70,7 +70,9 @@ fn cluster_on_etcd_loses_no_request_and_no_job_with_a_member() {
         host.slipway(&["status"]).to_string().contains("no quorum of the external etcd").then_some(())
     });
     (0..2).for_each(|member| etcd.boot(member));
-    wait_until("a change", TIMEOUT, || (host.slipway(&["scale", "--app", "shop", "web=4"]).code == 0).then_some(()));
+    let scale = || host.slipway(&["scale", "--app", "shop", "web=4"]);
+    let is_changed = testkit::wait_for(TIMEOUT, || (scale().code == 0).then_some(())).is_some();
+    assert!(is_changed, "{}\n{}", scale(), host.slipway(&["host", "log", "-n", "60"]));
     assert!(jobs(host, "shop").is_superset(&before));
     let _ = host.slipway(&["host", "drain", &hosts.name(2)]).ok();
     let seen = load.stop();

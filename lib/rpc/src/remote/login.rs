@@ -1,9 +1,10 @@
 //! Password authentication to a store: the credentials are exchanged for a token, which is added to each request.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown as Side;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http1::{BodyReader, Limits, Method, RequestHead};
@@ -25,7 +26,16 @@ const OUTDATED: [&[u8]; 2] = [b"HTTP/1.1 400", b"revision of auth store is old"]
 pub(super) struct Login {
     name: String,
     password: String,
-    token: Mutex<Option<String>>,
+    state: Mutex<State>,
+    /// Signals the end of a login.
+    ended: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    token: Option<String>,
+    /// The addresses at which a login is under way. One at a frozen member must not hold up those at the others.
+    busy: BTreeSet<String>,
 }
 
 /// An unusable login file.
@@ -58,16 +68,20 @@ impl Login {
         let text = std::fs::read_to_string(path).map_err(failed)?;
         let pair = text.lines().next().and_then(|line| line.trim().split_once(char::is_whitespace));
         let (name, password) = pair.ok_or_else(|| LoginError::Form { path: path.to_path_buf() })?;
-        Ok(Login { name: name.to_owned(), password: password.trim().to_owned(), token: Mutex::default() })
+        Ok(Login::new(name, password.trim()))
+    }
+
+    fn new(name: &str, password: &str) -> Login {
+        Login { name: name.to_owned(), password: password.to_owned(), state: Mutex::default(), ended: Condvar::new() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A connection whose requests carry the token to `far`.
-    pub(super) fn wrap(self: &Arc<Login>, far: LocalStream) -> io::Result<LocalStream> {
-        let known = self.token.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let token = match known {
-            Some(token) => token,
-            None => self.log_in(&far)?,
-        };
+    pub(super) fn wrap(self: &Arc<Login>, address: &str, far: LocalStream) -> io::Result<LocalStream> {
+        let token = self.token(address, || self.log_in(&far))?;
         let (ours, theirs) = os::stream::pair()?;
         let (requests, answers) = (theirs.try_clone()?, far.try_clone()?);
         let sent = token.clone();
@@ -84,12 +98,33 @@ impl Login {
         Ok(ours)
     }
 
-    /// Ask for a token, and keep it for the connections that follow.
+    /// The known token, or a new one. Connections share a login: after a restart of the store, one for each would keep it hashing
+    /// passwords until all of them have timed out and begun again.
+    fn token(&self, address: &str, log_in: impl FnOnce() -> io::Result<String>) -> io::Result<String> {
+        let must_wait = |state: &mut State| state.token.is_none() && state.busy.contains(address);
+        let waited = self.ended.wait_timeout_while(self.state(), LOGIN_TIMEOUT, must_wait);
+        let mut state = waited.unwrap_or_else(PoisonError::into_inner).0;
+        if let Some(token) = &state.token {
+            return Ok(token.clone());
+        }
+        if !state.busy.insert(address.to_owned()) {
+            return Err(io::Error::new(ErrorKind::TimedOut, format!("log in as {}: no answer in time", self.name)));
+        }
+        drop(state);
+        let outcome = log_in();
+        let mut state = self.state();
+        state.busy.remove(address);
+        if let Ok(token) = &outcome {
+            state.token = Some(token.clone());
+        }
+        self.ended.notify_all();
+        outcome
+    }
+
     fn log_in(&self, stream: &LocalStream) -> io::Result<String> {
         stream.set_read_timeout(Some(LOGIN_TIMEOUT))?;
         let token = self.ask_for_token(stream)?;
         stream.set_read_timeout(None)?;
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = Some(token.clone());
         Ok(token)
     }
 
@@ -127,7 +162,7 @@ impl Login {
             let is_rejected = is_outdated || part.starts_with(UNAUTHORIZED);
             // First, because the client connects again as soon as it has the response.
             if is_rejected {
-                self.token.lock().unwrap_or_else(PoisonError::into_inner).take_if(|known| known == token);
+                self.state().token.take_if(|known| known == token);
             }
             to.write_all(part)?;
             if is_rejected || got == 0 {
@@ -183,12 +218,27 @@ mod tests {
     #[test]
     fn rejection_of_an_old_token_keeps_the_new_one() {
         for (rejected, kept) in [("old", Some("new")), ("new", None)] {
-            let login =
-                Login { name: String::new(), password: String::new(), token: Mutex::new(Some("new".to_owned())) };
+            let login = Login::new("", "");
+            login.state().token = Some("new".to_owned());
             let ((mut server, from), (to, _client)) = (os::stream::pair().unwrap(), os::stream::pair().unwrap());
             server.write_all(b"HTTP/1.1 401 Unauthorized\r\n\r\n").unwrap();
             login.carry_answers(&from, &to, rejected).unwrap();
-            assert_eq!(login.token.lock().unwrap().as_deref(), kept);
+            assert_eq!(login.state().token.as_deref(), kept);
         }
+    }
+
+    #[test]
+    fn connections_share_a_login_but_do_not_wait_for_another_member() {
+        let login = Login::new("", "");
+        let frozen = login.token("frozen", || {
+            std::thread::scope(|scope| {
+                let second = scope.spawn(|| login.token("frozen", || panic!("a second login at one member")));
+                assert_eq!(login.token("healthy", || Ok("new".to_owned())).unwrap(), "new");
+                assert_eq!(second.join().unwrap().unwrap(), "new");
+            });
+            Err(ErrorKind::TimedOut.into())
+        });
+        assert!(frozen.is_err() && login.state().busy.is_empty());
+        assert_eq!(login.state().token.as_deref(), Some("new"));
     }
 }
