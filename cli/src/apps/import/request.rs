@@ -47,7 +47,8 @@ pub(super) fn build(
         }
     }
     // The controller finds that out by itself for a Compose service, also in earlier versions.
-    let is_service = contents.app.meta.contains_key(types::compose::META_PROJECT);
+    let is_service =
+        new.release.as_ref().is_some_and(|release| release.meta.contains_key(types::compose::META_SERVICE));
     new.private = new.default_route.is_none() && !is_service && !has_public_web(contents);
     (new, notes)
 }
@@ -178,6 +179,25 @@ mod tests {
         let notes = compose_notes(&[("compose.project".to_owned(), "shop".to_owned())].into(), Some(&release));
         assert!(notes[0].contains("project shop") && notes[1].starts_with("volume data "), "{notes:?}");
         assert!(compose_notes(&Map::new(), None).is_empty());
+    }
+
+    #[test]
+    fn app_without_routes_stays_private_unless_its_release_tells_the_controller_so() {
+        let is_marked = |app_meta: serde_json::Value, release_meta: serde_json::Value| {
+            let contents = serde_json::json!({
+                "version": 1,
+                "exported_at": "",
+                "domain": "old.example",
+                "app": { "id": "a1", "name": "api", "meta": app_meta },
+                "release": { "id": "r1", "app_id": "a1", "processes": {}, "meta": release_meta },
+            });
+            let contents = serde_json::from_value(contents).unwrap();
+            build(&contents, &"copy".parse().unwrap(), "new.example", Vec::new()).0.private
+        };
+        let (none, member) = (serde_json::json!({}), serde_json::json!({ "compose.project": "shop" }));
+        assert!(is_marked(none.clone(), none.clone()));
+        assert!(is_marked(member.clone(), none), "a push to a service gives a release without the service's name");
+        assert!(!is_marked(member, serde_json::json!({ "compose.service": "api" })));
     }
 
     #[test]
