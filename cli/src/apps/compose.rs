@@ -27,7 +27,6 @@ use types::compose::{ComposeAction, ComposePlan, META_ENVIRONMENT};
 
 use self::stored::follower;
 use self::supplier::Terminal;
-use self::target::Effect;
 use crate::data::resource::operation::explain_old_controller;
 use crate::releases::deployments::DeployOptions;
 use crate::support::context::Context;
@@ -223,12 +222,13 @@ pub(crate) fn compose(context: &Context, args: Compose) -> Result<Exit> {
     args.refuse_habits()?;
     let files = args.files;
     match &args.verb {
-        Some(Verb::Down(Down { dry_run: false, .. })) => target::check(context, &files, Effect::Stops)?,
-        Some(Verb::Up(Up { review: Review { dry_run: false, .. }, .. }) | Verb::Rollback { dry_run: false, .. }) => {
-            target::check(context, &files, Effect::Deploys)?;
-        }
+        Some(
+            Verb::Up(Up { review: Review { dry_run: false, .. }, .. })
+            | Verb::Down(Down { dry_run: false, .. })
+            | Verb::Rollback { dry_run: false, .. },
+        ) => target::check(context, &files, true)?,
         Some(Verb::Up(_) | Verb::Down(_) | Verb::Rollback { .. } | Verb::Releases { .. } | Verb::Ps { .. }) | None => {
-            target::check(context, &files, Effect::None)?;
+            target::check(context, &files, false)?;
         }
         _ => {}
     }

@@ -246,11 +246,6 @@ impl Context {
         Err(Fault::AppNotNamed.error("which app?").into())
     }
 
-    /// Whether a flag or a variable names the app, and not the repository.
-    pub(crate) fn has_named_app(&self) -> bool {
-        self.app.is_some()
-    }
-
     /// The selected app.
     pub(crate) fn app(&self, controller: &Client) -> Result<App> {
         let name = self.app_name()?;

@@ -11,17 +11,10 @@ use crate::support::context::Context;
 use crate::support::failure::invalid;
 use crate::support::{input, term};
 
-/// The effect of a command on its project.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
-    None,
-    Deploys,
-    Stops,
-}
-
-/// Compare the project of the files with that of the selected app.
-pub(super) fn check(context: &Context, files: &Files, effect: Effect) -> Result<()> {
-    if files.project_name.is_some() || files.environment.is_some() {
+/// Compare the project of the files with that of the selected app. A script only gets the warning, so that it keeps working.
+pub(super) fn check(context: &Context, files: &Files, changes_project: bool) -> Result<()> {
+    let reads_pipe = files.file.iter().any(|file| !file.is_file());
+    if files.project_name.is_some() || files.environment.is_some() || reads_pipe {
         return Ok(());
     }
     // The command itself reports a file or a cluster that cannot be read.
@@ -29,13 +22,8 @@ pub(super) fn check(context: &Context, files: &Files, effect: Effect) -> Result<
     let Ok(app) = context.controller()?.call(&endpoints::APP, &[&selected], &()) else { return Ok(()) };
     let Some(other) = app.meta.get(META_PROJECT).filter(|project| **project != named) else { return Ok(()) };
     let hint = format!("choose one with --project-name {named} or --project-name {other}");
-    if effect == Effect::Stops || (effect == Effect::Deploys && context.has_named_app()) {
-        return Err(invalid(format!("the file names the project {named}, and the app belongs to {other}"))
-            .hint(hint)
-            .into());
-    }
     term::note(&format!("warning: this is about the file's project {named}, and not about {other}; {hint}"));
-    if effect == Effect::Deploys && context.user.is_asked() && !input::agrees(&format!("Change {named}?"))? {
+    if changes_project && context.user.is_asked() && !input::agrees(&format!("Change {named}?"))? {
         return Err(invalid("nothing was changed").into());
     }
     Ok(())
