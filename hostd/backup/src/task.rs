@@ -192,22 +192,24 @@ impl<'a> Task<'a> {
         Ok(())
     }
 
+    /// The reason of the first step that waits for a job to leave a volume. Only the user can shorten such a wait.
+    fn first_volume_in_use(&self) -> Result<Option<ApiError>> {
+        let prefix = format!("{}.", self.id());
+        let all = OPERATIONS.list(&self.options.store, &[])?.0.into_iter().map(|row| row.value.operation);
+        let running = all.filter(|step| step.id.starts_with(&prefix) && step.ended_ms.is_none());
+        Ok(running.filter_map(|step| step.error).find(is_in_use))
+    }
+
     /// The result of a step, once it has one. Its warnings become this operation's.
     pub(crate) fn step_result(&self, name: &str) -> Result<Option<Result<()>>> {
         let Some(step) = self.step_row(name)?.map(|record| record.operation) else {
             return Ok(Some(Err(transient("a step was removed"))));
         };
         let host = step.host.unwrap_or_else(|| self.options.id.clone());
-        // Only the user can shorten such a wait. Of several steps that wait, the first is named.
-        let is_in_use = |error: &ApiError| error.fault() == types::Fault::VolumeInUse;
-        let is_named = self.row()?.value.operation.error.as_ref().is_some_and(is_in_use);
-        if step.ended_ms.is_some() && is_named {
-            self.waits_for(None)?;
+        if step.error.iter().chain(&self.row()?.value.operation.error).any(is_in_use) {
+            self.waits_for(self.first_volume_in_use()?.as_ref())?;
         }
         if step.ended_ms.is_none() {
-            if let Some(error) = step.error.as_ref().filter(|error| is_in_use(error) && !is_named) {
-                self.waits_for(Some(error))?;
-            }
             let is_gone = !present(self.options)?.contains(&host);
             return Ok(is_gone.then(|| Err(transient(format!("host {host} is unreachable")))));
         }
@@ -217,6 +219,10 @@ impl<'a> Task<'a> {
                 .map_or(Ok(()), |error| Err(ApiError { message: format!("on {host}: {}", error.message), ..error })),
         ))
     }
+}
+
+fn is_in_use(error: &ApiError) -> bool {
+    error.fault() == types::Fault::VolumeInUse
 }
 
 /// One error for the failures of several parts. It is retryable if any of them is.

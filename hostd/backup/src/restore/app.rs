@@ -196,7 +196,7 @@ pub(super) fn check_standbys(task: &Task<'_>, app: &App) -> Result<()> {
                 .error(format!("volume {name} has a standby on {to}, which may have newer data than any backup"));
             return Err(error.hint(format!(
                 "first run `slipway volume failover {name} --app {app}`, so that the restore keeps that data in a snapshot; \
-                 `slipway volume standby {name} --off --app {app}` gives it up"
+                 if that copy is incomplete, `slipway volume standby {name} --off --app {app}` gives it up"
             )));
         }
     }
