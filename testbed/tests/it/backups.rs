@@ -264,6 +264,8 @@ fn single_things_come_back(host: &Cluster, database: &Database, before: WallTime
 /// The code blocks of a language in the page about reading backups.
 fn blocks(language: &str) -> String {
     let page = std::fs::read_to_string(shell::root().join("docs/backup-format.md")).unwrap();
+    // The sections from there on change the backups.
+    let (page, _) = page.split_once("### Repair damaged backups").unwrap();
     page.split(&format!("```{language}\n")).skip(1).map(|rest| rest.split_once("```").unwrap().0).collect()
 }
 
