@@ -1,5 +1,5 @@
 // `create LINK` accepts an invitation, and prints the new passkey. `sign-in PASSKEY` signs in with it, and prints the account page.
-const { navigate, newPage, run } = require("../../../browser/harness");
+const { navigate, newPage, run } = require("../../../../browser/harness");
 
 const [verb, argument] = process.argv.slice(2);
 
