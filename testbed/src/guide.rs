@@ -1,8 +1,8 @@
 //! Follows a guide of `docs/guides/` as its reader would, and compares what the commands print with the guide.
 //!
 //! A `console` block is a transcript. A line that begins with `$ ` is a command on the laptop, one that begins with `host1# ` a
-//! command on that host, and the lines below it are its output. [`output`] has the rules of that comparison. No other block is run.
-//! A comment on the line before a block, which no reader sees, says more:
+//! command on that host, and the lines below it are its output. The module `output` has the rules of that comparison.
+//! No other block is run. A comment on the line before a block, which no reader sees, says more:
 //!
 //! ```text
 //! <!-- file: PATH -->     the block is that file on the laptop; `append:` adds it to the file
