@@ -82,6 +82,21 @@ fn refusals_and_dry_runs_change_nothing() {
 }
 
 #[test]
+fn script_with_an_app_of_another_project_is_warned_and_goes_on() {
+    let (cluster, cli) = shop();
+    cli.write("blog.yaml", "name: blog\nservices: {web: {image: 'box:1', command: a}}");
+    cli.write("wiki.yaml", "name: wiki\nservices: {web: {image: 'box:1', command: a}}");
+    cli.ok("compose -f blog.yaml up");
+    let blog = jobs(&cluster.world, "blog-web");
+    for (verb, count) in [("up", 1), ("down", 0)] {
+        let said = cli.sh(&format!("SLIPWAY_APP=blog-web slipway compose -f wiki.yaml {verb} 2>&1")).ok();
+        has(&said, &["about the file's project wiki, and not about blog"]);
+        wait_until("the jobs of wiki", LIMIT, || (jobs(&cluster.world, "wiki-web").len() == count).then_some(()));
+    }
+    assert_eq!(jobs(&cluster.world, "blog-web"), blog);
+}
+
+#[test]
 fn changed_file_deploys_only_the_services_that_differ() {
     let (cluster, cli) = shop();
     let world = &cluster.world;

@@ -194,19 +194,29 @@ fn survives_a_kill(host: &mut Cluster, args: &[&str], step: &str) {
 }
 
 fn restore_waits_for_a_one_off_job_without_holding_the_volume(host: &Cluster) {
-    ok(host, &["run", "--detach", "--volume", "data:/data", "--", "sleep", "600"]);
-    testkit::wait_until("the job", PATIENCE, || {
-        ok(host, &["ps"]).lines().any(|line| line.starts_with("run.") && line.contains(" up ")).then_some(())
+    const JOBS: usize = 2;
+    for _ in 0..JOBS {
+        ok(host, &["run", "--detach", "--volume", "data:/data", "--", "sleep", "600"]);
+    }
+    testkit::wait_until("the jobs", PATIENCE, || {
+        let is_up = |line: &&str| line.starts_with("run.") && line.contains(" up ");
+        (ok(host, &["ps"]).lines().filter(is_up).count() == JOBS).then_some(())
     });
     let mut command = host.command(&shell::binary());
     command.args(["--app", "shop", "volume", "restore", "data", "--from-backup"]);
     let mut client = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = std::io::BufRead::lines(std::io::BufReader::new(client.stderr.take().unwrap())).map(Result::unwrap);
-    let waiting = lines.find(|line| line.contains("`slipway kill ")).unwrap();
-    // A held volume would block this job too.
-    on_volume(host, "true");
-    let job = waiting.split("`slipway kill ").nth(1).and_then(|rest| rest.split(' ').next()).unwrap();
-    ok(host, &["kill", job]);
+    let named = |line: String| Some(line.split_once("`slipway kill ")?.1.split(' ').next()?.to_owned());
+    let mut killed = Vec::new();
+    for _ in 0..JOBS {
+        let job = lines.by_ref().filter_map(named).find(|job| !killed.contains(job)).expect("each job is named");
+        if killed.is_empty() {
+            // A held volume would block this job too.
+            on_volume(host, "true");
+        }
+        ok(host, &["kill", &job]);
+        killed.push(job);
+    }
     let rest = String::from_iter(lines);
     assert!(client.wait().unwrap().success(), "{rest}");
 }
