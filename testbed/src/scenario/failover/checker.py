@@ -46,7 +46,9 @@ class Store:
         host, _, given = address.partition(":")
         port = int(given or PORTS[ENGINE])
         if ENGINE == "redis":
-            self.redis = redis.Redis(host, port, username=USER, password=PASSWORD, socket_connect_timeout=1, retry=NO_RETRY)
+            self.redis = redis.Redis(
+                host, port, username=USER, password=PASSWORD, socket_connect_timeout=1, socket_timeout=None, retry=NO_RETRY
+            )
             return
         login = {"host": host, "port": port, "user": USER, "password": PASSWORD, "database": "app"}
         if ENGINE == "mysql":
