@@ -13,9 +13,11 @@ import platform
 import shutil
 import subprocess
 import sys
+import traceback
+from collections.abc import Callable
 from fnmatch import fnmatch
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 # The client of conda's makers. It checks each package against the SHA-256 of the channel's index.
 CLIENT = "py-rattler==0.30.0"
@@ -42,6 +44,22 @@ def load_client() -> Any:
             partial.rename(target)
     sys.path.insert(0, str(target))
     return importlib.import_module("rattler")
+
+
+def run(script: Callable[[], None]) -> NoReturn:
+    """Run a script, and end the process at once. The client's threads can crash an interpreter that shuts down."""
+    code = 1
+    try:
+        script()
+        code = 0
+    except SystemExit as stop:
+        if isinstance(stop.code, str):
+            print(stop.code, file=sys.stderr)
+    except Exception:  # noqa: BLE001 - It is reported as the interpreter would.
+        traceback.print_exc()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(code)
 
 
 def numbers(version: object) -> tuple[int, ...]:
@@ -115,4 +133,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    run(main)

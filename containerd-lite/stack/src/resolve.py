@@ -27,11 +27,9 @@ def main() -> None:
         runtimes.load_client().install = install_nothing
         records = asyncio.run(installer.install(request))
     except Exception as error:  # noqa: BLE001 - The client's errors have no common base.
-        print(f"{type(error).__name__}: {' '.join(str(error).split())}", file=sys.stderr, flush=True)
-        # The client's threads may still be downloading, and can crash an interpreter that shuts down.
-        os._exit(1)
+        sys.exit(f"{type(error).__name__}: {' '.join(str(error).split())}")
     Path("/tmp/packages").write_text("".join(f"{record.name.normalized} {record.version}\n" for record in records))
 
 
 if __name__ == "__main__":
-    main()
+    runtimes.run(main)

@@ -173,3 +173,27 @@ fn build_gets_mirrors_and_certificates_and_nothing_else_of_the_host() {
     assert_eq!(text("/etc/apt/sources.list"), "deb http://apt.test a main\n");
     assert_eq!(choose(&HostClients::default()).files.len(), 1);
 }
+
+#[test]
+fn scripts_that_use_condas_client_end_before_the_interpreter_shuts_down() {
+    let dir = TempDir::new("conda");
+    for (name, text) in [
+        ("runtimes.py", include_str!("conda.py")),
+        ("installer.py", include_str!("postgres.py")),
+        ("resolve.py", include_str!("resolve.py")),
+    ] {
+        fs::write(dir.path().join(name), text).unwrap();
+    }
+    let run = |statement: &str| {
+        let program = format!("import atexit, os, runpy, sys, runtimes; atexit.register(os._exit, 99); {statement}");
+        let mut python = std::process::Command::new("python3");
+        let output = python.args(["-c", &program, "missing.json"]).current_dir(dir.path()).output().unwrap();
+        (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    };
+    assert_eq!(run("runtimes.run(lambda: print('done'))"), (Some(0), "done\n".to_owned()));
+    assert_eq!(run("runtimes.run(lambda: sys.exit('no mirror'))"), (Some(1), "no mirror\n".to_owned()));
+    for script in ["runtimes.py", "installer.py", "resolve.py"] {
+        let (code, said) = run(&format!("runpy.run_path('{script}', run_name='__main__')"));
+        assert!(code == Some(1) && said.contains("missing.json"), "{script}: {code:?} {said}");
+    }
+}
