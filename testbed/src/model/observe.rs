@@ -110,14 +110,29 @@ fn rows(host: &Cluster, app: &str) -> Result<Option<Marks>> {
     Ok(Some(output.stdout.lines().map(str::parse).collect::<Result<_, _>>()?))
 }
 
-fn members(host: &Cluster, app: &str) -> Result<BTreeMap<String, usize>> {
-    let mut members = BTreeMap::new();
+fn datastores(host: &Cluster, app: &str) -> Result<Vec<types::datastore::View>> {
+    let mut views = Vec::new();
     for resource in host.controller().call(&endpoints::RESOURCES, &[app], &())? {
-        if let Some(view) = api::datastore::view(&store(host), resource.id.as_str())? {
-            members.insert(view.wanted.kind.engine().command.to_owned(), view.wanted.seats.len());
+        views.extend(api::datastore::view(&store(host), resource.id.as_str())?);
+    }
+    Ok(views)
+}
+
+fn members(host: &Cluster, app: &str) -> Result<BTreeMap<String, usize>> {
+    let wanted = datastores(host, app)?.into_iter().map(|view| view.wanted);
+    Ok(wanted.map(|wanted| (wanted.kind.engine().command.to_owned(), wanted.seats.len())).collect())
+}
+
+/// Fails unless the datastores of all apps have their members ready, each on a host of its own.
+pub(super) fn check_spread(host: &Cluster) -> Result<()> {
+    for app in apps(&host.controller())? {
+        for view in datastores(host, app.id.as_str())? {
+            let seats = &view.wanted.seats;
+            let hosts = std::collections::BTreeSet::from_iter(seats.values().map(|seat| &seat.host));
+            ensure!(view.is_settled() && hosts.len() == seats.len(), "{} is not spread: {seats:?}", view.wanted.name);
         }
     }
-    Ok(members)
+    Ok(())
 }
 
 /// The cluster's settings that are on.

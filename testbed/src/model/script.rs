@@ -29,6 +29,8 @@ pub(super) enum Action {
     LoseVolume(Name),
     /// Wait until the volume's snapshots are on its present host.
     AwaitSnapshots(Name),
+    /// Wait until each datastore has its members on different hosts again. It has one more while it moves one.
+    AwaitSpread,
     /// Restart two daemons with a clock that is ahead by so many seconds.
     SetClocks(i64),
     Routine(Name, &'static str, u32),
@@ -207,12 +209,14 @@ impl Move {
                 global(&format!("host drain $HOST{host}")),
                 global(&format!("host remove $HOST{host}")),
                 Action::Join(host),
+                Action::AwaitSpread,
             ],
             AbandonHost(host) => {
                 vec![
                     Action::Destroy(host),
                     global(&format!("host remove $HOST{host} --force --yes")),
                     Action::Join(host),
+                    Action::AwaitSpread,
                 ]
             }
             RecoverCluster => vec![
@@ -221,6 +225,7 @@ impl Move {
                 global("host recover --lost $HOST1,$HOST2 --yes"),
                 Action::Join(1),
                 Action::Join(2),
+                Action::AwaitSpread,
             ],
             RestoreCluster => restore_cluster(state),
             RollBackRedis(_) if state.is_host_away => vec![cli("redis restore --at $TIME --no-backup --yes")],
@@ -256,7 +261,11 @@ impl Move {
             .map(global)
             .into(),
             KillWriter => vec![global("kill $JOB --app project-writer")],
-            Drain(host) => ["drain", "undrain"].map(|verb| global(&format!("host {verb} $HOST{host}"))).into(),
+            Drain(host) => vec![
+                global(&format!("host drain $HOST{host}")),
+                global(&format!("host undrain $HOST{host}")),
+                Action::AwaitSpread,
+            ],
             ToggleHost(_) if state.is_host_away => vec![Action::PowerOn],
             ToggleHost(app) => vec![Action::PowerOff(app)],
             ToggleClock => vec![Action::SetClocks(if state.is_clock_ahead() { 0 } else { 780 })],
@@ -288,6 +297,7 @@ impl Move {
             Action::PowerOff(app) => format!("(a host goes down: that of the Redis of {app}, unless it is the first)"),
             Action::LoseVolume(app) => format!("(the host of the volume of {app} goes down, unless it is the first)"),
             Action::AwaitSnapshots(_) => "(the snapshots follow)".to_owned(),
+            Action::AwaitSpread => "(the datastores spread over the hosts)".to_owned(),
             Action::PowerOn => "(the host returns)".to_owned(),
             Action::Routine(app, routine, mark) => {
                 format!("(the routine {routine} runs for {app}, with the mark {mark})")

@@ -331,6 +331,8 @@ impl World {
                 ensure!(kept.max() >= promoted_s, "the old host's data is no snapshot yet");
                 Ok(())
             })?,
+            Action::AwaitSpread if self.away.is_some() => {}
+            Action::AwaitSpread => eventually(LIMIT, || observe::check_spread(self.host()))?,
             Action::SetClocks(seconds) => self.set_clocks(*seconds)?,
         }
         Ok(None)
