@@ -88,7 +88,7 @@ impl fmt::Display for Failure {
 /// The result of a run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// The commands, requests and faults that were carried out, without those of shrinking.
+    /// The commands that were run, without those of shrinking.
     pub commands: usize,
     /// The seeds that failed.
     pub failures: Vec<(u64, Failure)>,

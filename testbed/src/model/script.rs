@@ -41,6 +41,12 @@ pub(super) enum Action {
 }
 
 impl Action {
+    /// Whether it runs `slipway` or `git push`, unlike a request, a fault or a wait.
+    pub(super) fn is_command(&self) -> bool {
+        use Action::{Attempt, Cli, Join, Push, Routine, Undo, WriteRow};
+        matches!(self, Cli(_) | Attempt(_) | Push { .. } | WriteRow(..) | Undo | Routine(..) | Join(_))
+    }
+
     /// Whether the cluster may need time to recover from it.
     pub(super) fn is_fault(&self) -> bool {
         match self {

@@ -125,7 +125,7 @@ impl World {
         self.hosts.purge();
     }
 
-    /// The number of commands, requests and faults so far.
+    /// The number of commands so far.
     #[must_use]
     pub fn commands(&self) -> usize {
         self.commands
@@ -254,7 +254,7 @@ impl World {
 
     /// Returns the output of an action that has any.
     fn act(&mut self, action: &Action, one: Move, printed: &str, due: Due) -> Result<Option<Output>, Violation> {
-        self.commands += 1;
+        self.commands += usize::from(action.is_command());
         let limit = if self.away.is_some() { PATIENCE } else { LIMIT };
         match action {
             Action::Cli(words) | Action::Attempt(words) => {
