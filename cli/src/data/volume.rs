@@ -142,12 +142,15 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
         Verb::Attach { name, kind, path, copy, options } => {
             let command = format!("slipway volume attach {name} {kind} {} --app {}", quoted(&[&path]), app.name);
             let Some(source) = copy.filter(|_| !options.dry_run) else {
-                let offer = offer_to_copy(&controller, &app, (&name, &kind, &path)).filter(|_| !options.dry_run);
-                attach(context, &controller, &app, &options, &name, &kind, path)?;
-                offer.iter().for_each(|offer| term::note(offer));
+                let previous = running_job(&controller, &app, &kind).filter(|_| !options.dry_run);
+                attach(context, &controller, &app, &options, &name, &kind, path.clone())?;
+                if let Some(job) = previous {
+                    term::note(&offer_to_copy(context, &controller, &app, &job, (&name, &path)));
+                }
                 return Ok(());
             };
             let from_job = job_and_path(&controller, &app, &kind, &source, &path)?;
+            check_beside_job(context, &controller, &app, &kind, &from_job)?;
             crate::support::plan::check(context, &controller, &app, options.how(), |new| {
                 add_mount(new, &app, (&name, &kind, &path))
             })?;
@@ -361,17 +364,60 @@ fn job_and_path(controller: &Client, app: &App, kind: &ProcessType, typed: &str,
     Ok(format!("{}:{path}", job.id))
 }
 
-/// The note for a volume that is about to hide a directory of a running job. Only a note depends on it, so errors give none.
-fn offer_to_copy(controller: &Client, app: &App, (name, kind, path): (&str, &ProcessType, &str)) -> Option<String> {
+/// A job of the type that is up. Only a note depends on it, so errors give none.
+fn running_job(controller: &Client, app: &App, kind: &ProcessType) -> Option<endpoints::Job> {
     let jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &()).ok()?;
-    let job = jobs.iter().find(|job| job.process_type == *kind && job.state == "up")?;
+    jobs.into_iter().find(|job| job.process_type == *kind && job.state == "up")
+}
+
+/// The command that brings a type's volumes to the host of a job, if they are on another. Only that host has the job's files.
+fn move_to_job(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    kind: &ProcessType,
+    job: &endpoints::Job,
+) -> Result<Option<String>> {
+    let Some(host) = &job.host_id else { return Ok(None) };
+    let app = controller.call(&endpoints::APP, &[app.id.as_str()], &())?;
+    let release = context.release(controller, &app)?;
+    let mounts = release.iter().filter_map(|release| release.processes.get(kind)).flat_map(|spec| &spec.volumes);
+    let mounted = Vec::from_iter(mounts.filter(|one| !one.each_host).filter_map(|one| one.name.as_deref()));
+    let volumes = controller.call(&endpoints::STORAGE, &[app.id.as_str()], &())?.volumes;
+    let elsewhere = volumes.iter().filter(|one| one.host.as_ref().is_some_and(|other| other != host));
+    let name = elsewhere.map(|one| one.name.within(&app.id)).find(|name| mounted.iter().any(|one| one == name));
+    Ok(name.map(|name| format!("slipway volume move {name} --host {host} --app {}", app.name)))
+}
+
+/// Refuse to copy the files of a job, given as `JOB:PATH`, into a volume that no job could mount beside the type's others.
+fn check_beside_job(context: &Context, controller: &Client, app: &App, kind: &ProcessType, source: &str) -> Result<()> {
+    let job = source.split_once(':').map_or(source, |(job, _)| job);
+    // The request for the volume reports a job that does not exist.
+    let Ok(job) = controller.call(&endpoints::JOB, &[app.id.as_str(), job], &()) else { return Ok(()) };
+    let Some(command) = move_to_job(context, controller, app, kind, &job)? else { return Ok(()) };
+    let text =
+        format!("the files are on another host than the volumes of {kind}, and a job mounts only volumes of one host");
+    bail!(Fault::VolumeElsewhere.error(text).hint(format!("nothing was changed; first run `{command}`")))
+}
+
+/// The note for a volume that has hidden a directory of the previous job.
+fn offer_to_copy(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    job: &endpoints::Job,
+    (name, path): (&str, &str),
+) -> String {
+    let kind = &job.process_type;
+    let first = move_to_job(context, controller, app, kind, job).ok().flatten();
+    let first = first.map(|command| format!("{command} && ")).unwrap_or_default();
     let (source, aside) =
         (quoted(&[format!("{}:{path}", job.id.short())]), quoted(&[format!("{}-old", normal_path(path))]));
-    Some(format!(
+    format!(
         "any files that the previous job wrote to {path} were not copied; to get them within 10 minutes: \
-         `slipway volume attach {name}-old {kind} {aside} --copy {source} --app {}`",
+         `{first}slipway volume attach {name}-old {kind} {aside} --copy {source} --app {}`",
         app.name
-    ))
+    )
 }
 
 fn attach(

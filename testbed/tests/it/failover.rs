@@ -248,6 +248,27 @@ fn cluster_promotion_takes_a_new_volume_along_and_a_drain_names_other_files() {
     let jobs = host.json(&["ps", "--app", "keeper"]);
     let drained = host.slipway(&["host", "drain", jobs[0]["host_id"].as_str().unwrap(), "--no-wait"]).to_string();
     assert!(drained.contains("web of keeper has written") && drained.contains("--copy"), "{drained}");
+    files_of_a_job_are_copied_only_beside_its_volumes(&hosts, jobs[0]["host_id"].as_str().unwrap());
+}
+
+/// The first volume of the app `keeper` is on another host than the job that it replaces.
+fn files_of_a_job_are_copied_only_beside_its_volumes(hosts: &Hosts, drained: &str) {
+    let host = &hosts.hosts[0];
+    let _ = run(host, &format!("host undrain {drained}")).ok();
+    let _ = run(host, "--app keeper restart").ok();
+    let jobs = host.json(&["ps", "--app", "keeper"]);
+    let home = jobs[0]["host_id"].as_str().unwrap();
+    let other = (0..3).map(|at| hosts.name(at)).find(|name| name != home).unwrap();
+    let _ = run(host, &format!("--app keeper volume create data --host {other}")).ok();
+    let said = run(host, "--app keeper volume attach data web /data").to_string();
+    let advice = said.split("within 10 minutes: `slipway ").nth(1).and_then(|rest| rest.split('`').next());
+    let (moving, copying) = advice.and_then(|advice| advice.split_once(" && slipway ")).expect(&said);
+    assert_eq!(moving, format!("volume move data --host {home} --app keeper"));
+    let refused = run(host, copying).failed();
+    assert!(refused.contains(moving) && refused.contains("nothing was changed"), "{refused}");
+    let _ = run(host, moving).ok();
+    let _ = run(host, &copying.replace(":/data ", ":/app/uploads ")).ok();
+    assert_eq!(run(host, "--app keeper exec web -- cat /data-old/a").ok().trim(), "kept");
 }
 
 /// Deleted volumes on other hosts do not attract a new one, and one that is on another host is not attached.
