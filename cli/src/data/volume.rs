@@ -142,7 +142,7 @@ pub(crate) fn volume(context: &Context, args: Volume) -> Result<()> {
         Verb::Attach { name, kind, path, copy, options } => {
             let command = format!("slipway volume attach {name} {kind} {} --app {}", quoted(&[&path]), app.name);
             let Some(source) = copy.filter(|_| !options.dry_run) else {
-                let previous = running_job(&controller, &app, &kind).filter(|_| !options.dry_run);
+                let previous = if options.dry_run { None } else { running_job(&controller, &app, &kind) };
                 attach(context, &controller, &app, &options, &name, &kind, path.clone())?;
                 if let Some(job) = previous {
                     term::note(&offer_to_copy(context, &controller, &app, &job, (&name, &path)));
