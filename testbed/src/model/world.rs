@@ -61,7 +61,7 @@ pub struct World {
     tried: BTreeSet<String>,
     commands: usize,
     /// The advice that the last move has printed, and that would change something, with the app that it is for.
-    advice: Vec<(Vec<String>, Option<&'static str>)>,
+    advice: Vec<(Vec<Vec<String>>, Option<&'static str>)>,
     outside: Outside,
     backups: TempDir,
 }
@@ -181,13 +181,18 @@ impl World {
 
     /// Run a part of the last move's advice, which `choice` selects. The user has a terminal, and agrees to every question.
     fn follow_advice(&mut self, choice: usize) -> Result<(), Violation> {
-        let (words, app) = self.advice.swap_remove(choice % self.advice.len());
-        say(&format!("slipway {}  # as advised", words.join(" ")));
-        self.commands += 1;
+        let (commands, app) = self.advice.swap_remove(choice % self.advice.len());
         self.terminal.stranger = AnonymousClient::default();
-        let words = Vec::from_iter(["--yes"].into_iter().chain(words.iter().map(String::as_str)));
-        let output = self.terminal.follow(self.host(), app, &words, LIMIT);
-        if output.code == 0 { Ok(()) } else { Err(broken(Rule::NextStep, &output)) }
+        for words in commands {
+            say(&format!("slipway {}  # as advised", words.join(" ")));
+            self.commands += 1;
+            let words = Vec::from_iter(["--yes"].into_iter().chain(words.iter().map(String::as_str)));
+            let output = self.terminal.follow(self.host(), app, &words, LIMIT);
+            if output.code != 0 {
+                return Err(broken(Rule::NextStep, &output));
+            }
+        }
+        Ok(())
     }
 
     /// Carry out a move, and check the rules. Returns the state that the cluster is then in.
@@ -402,30 +407,40 @@ impl World {
     /// Run the printed commands that only read, and keep those that change something for [`World::follow_advice`].
     fn try_advice(&mut self, printed: &str, app: Option<&'static str>) -> Result<(), Violation> {
         self.advice.clear();
-        for mut words in terminal::advice(printed) {
-            let name = reference::command_of(&words).unwrap_or_default();
-            let has_app = app.is_some() || words.contains(&"--app");
-            let never_ends = words.contains(&"-f") || ["top", "watch", "wait"].iter().any(|verb| name.ends_with(verb));
-            // Its default server is outside the test bed, so only its words are checked.
-            let leads_outside = name == "acme on";
-            if leads_outside && !words.contains(&"--agree-terms") {
-                return Err(broken(Rule::NextStep, &"`acme on` is advised without --agree-terms, which it needs"));
+        for commands in terminal::advice(printed) {
+            let mut are_kept = true;
+            for words in &commands {
+                are_kept &= self.try_command(words.clone(), app)?;
             }
-            if reference::changes_state(name) && has_app && !leads_outside {
-                self.advice.push((words.iter().map(|word| (*word).to_owned()).collect(), app));
-            }
-            if reference::changes_state(name) || never_ends || !has_app {
-                words.insert(words.iter().position(|word| *word == "--").unwrap_or(words.len()), "--help");
-            }
-            if self.tried.insert(words.join(" ")) {
-                let output = self.terminal.follow(self.host(), app, &words, LIMIT);
-                // `doctor` fails for what it finds.
-                if output.code != 0 && !(name == "doctor" && output.code == 1) {
-                    return Err(broken(Rule::NextStep, &output));
-                }
+            if are_kept {
+                let owned = |words: &Vec<&str>| words.iter().map(|word| (*word).to_owned()).collect();
+                self.advice.push((commands.iter().map(owned).collect(), app));
             }
         }
         Ok(())
+    }
+
+    /// Run an advised command if it only reads, or else its help. Returns whether it changes something, and could be run.
+    fn try_command(&mut self, mut words: Vec<&str>, app: Option<&'static str>) -> Result<bool, Violation> {
+        let name = reference::command_of(&words).unwrap_or_default();
+        let has_app = app.is_some() || words.contains(&"--app");
+        let never_ends = words.contains(&"-f") || ["top", "watch", "wait"].iter().any(|verb| name.ends_with(verb));
+        // Its default server is outside the test bed, so only its words are checked.
+        let leads_outside = name == "acme on";
+        if leads_outside && !words.contains(&"--agree-terms") {
+            return Err(broken(Rule::NextStep, &"`acme on` is advised without --agree-terms, which it needs"));
+        }
+        if reference::changes_state(name) || never_ends || !has_app {
+            words.insert(words.iter().position(|word| *word == "--").unwrap_or(words.len()), "--help");
+        }
+        if self.tried.insert(words.join(" ")) {
+            let output = self.terminal.follow(self.host(), app, &words, LIMIT);
+            // `doctor` fails for what it finds.
+            if output.code != 0 && !(name == "doctor" && output.code == 1) {
+                return Err(broken(Rule::NextStep, &output));
+            }
+        }
+        Ok(reference::changes_state(name) && has_app && !leads_outside)
     }
 
     fn redis_of(&self, app: &str) -> Result<Resource> {

@@ -198,10 +198,23 @@ pub(super) fn undo(printed: &str) -> Option<Vec<&str>> {
     printed.lines().find_map(|line| Some(line.split_once("undo: slipway ")?.1.split(' ').collect()))
 }
 
-/// The arguments of the commands that an output advises, unless they have a placeholder or need a shell.
-pub(super) fn advice(printed: &str) -> Vec<Vec<&str>> {
-    let is_concrete = |text: &&str| !text.contains(|c: char| c.is_ascii_uppercase() || "<>|&'\"\n".contains(c));
+/// The advice in an output, unless it has a placeholder or needs a shell. Each part has the arguments of the commands that `&&` joins.
+pub(super) fn advice(printed: &str) -> Vec<Vec<Vec<&str>>> {
+    let is_concrete = |text: &str| !text.contains(|c: char| c.is_ascii_uppercase() || "<>|&'\"\n".contains(c));
     let quoted = printed.split('`').skip(1).step_by(2).filter_map(|text| text.strip_prefix("slipway "));
     let next = printed.lines().filter_map(|line| Some(line.split_once("next: slipway ")?.1));
-    quoted.chain(next).filter(is_concrete).map(|text| text.split_whitespace().collect()).collect()
+    let parts = quoted.chain(next).map(|text| text.split(" && slipway "));
+    let concrete = parts.filter(|commands| commands.clone().all(is_concrete));
+    concrete.map(|commands| commands.map(|text| text.split_whitespace().collect()).collect()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn advice_has_joined_commands_but_none_with_a_placeholder_or_another_program() {
+        let printed = "`slipway ps`, `slipway env set NAME=1`, `slipway remote shop && git push`, `slipway ps && slipway log JOB`\n\
+                       next: slipway volume move data h2 && slipway restart";
+        let joined = vec![vec!["volume", "move", "data", "h2"], vec!["restart"]];
+        assert_eq!(super::advice(printed), [vec![vec!["ps"]], joined]);
+    }
 }
