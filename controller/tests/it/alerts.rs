@@ -7,11 +7,12 @@ use api::alerts::{
 use api::controller::{self as endpoints, BackupObject};
 use api::keyring::Confidential;
 use rpc::Client;
+use testkit::wait_until;
 use types::Code;
 use types::access::Role;
 
 use crate::permissions::{outside, token};
-use crate::world::{World, refusal};
+use crate::world::{LIMIT, World, refusal};
 
 pub(crate) fn webhook(app: &str) -> NewAlertDestination {
     NewAlertDestination {
@@ -106,4 +107,28 @@ fn destinations_survive_a_backup_and_the_trash_but_not_a_purge() {
     assert_eq!((ids(&old.client).len(), saved(&old).len(), alerts::failing(&old.store).unwrap()), (1, 1, Vec::new()));
     old.client.call(&endpoints::TRASH_PURGE, &[&id], &()).unwrap();
     assert_eq!(old.store.count(alerts::PREFIX).unwrap(), 1, "the cluster's destination");
+}
+
+#[test]
+fn accepted_test_warns_while_a_rehearsal_keeps_alerts_paused() {
+    let world = World::new();
+    let id = world.client.call(&endpoints::ALERT_DESTINATION_CREATE, &[], &webhook("")).unwrap().id;
+    let deliver = || {
+        let row = wait_until("the test", LIMIT, || alerts::TESTS.select(&world.store, Some).unwrap().pop());
+        let recent = vec![alerts::AlertDelivery { status: alerts::DeliveryStatus::Delivered, ..row.value }];
+        STATES.put(&world.store, &[&row.id], &DeliveryState { recent, ..DeliveryState::default() }, None).unwrap();
+        alerts::TESTS.delete(&world.store, &[&row.id]).unwrap();
+    };
+    let cli = world.cli();
+    let warns = || {
+        std::thread::scope(|scope| {
+            let command = os::thread::scoped(scope, "cli", || cli.ok(&format!("alert test {id}"))).unwrap();
+            deliver();
+            command.join().unwrap().contains("`slipway backups resume`")
+        })
+    };
+    assert!(!warns());
+    let paused = api::objects::Setting { value: "true".to_owned() };
+    api::objects::SETTINGS.put(&world.store, &[api::objects::PAUSED_SETTING], &paused, None).unwrap();
+    assert!(warns());
 }

@@ -17,6 +17,7 @@ use types::{Code, Fault};
 use crate::images::Gallery;
 use crate::people::{self, ORIGIN};
 use crate::permissions::{KEY, outside, token};
+use crate::world::cli::has;
 use crate::world::{LIMIT, World, digest, refusal};
 
 pub(crate) fn ask(world: &World, method: Method, path: &str, body: Value) -> Value {
@@ -412,4 +413,15 @@ fn history_is_sent_again_only_for_an_app_whose_releases_or_deployments_have_chan
     assert_only_blog_is_sent(2);
     world.client.call(&endpoints::RELEASE_DELETE, &["blog", unused.id.as_str()], &()).unwrap();
     assert_only_blog_is_sent(1);
+}
+
+#[test]
+fn restore_of_an_app_to_a_time_warns_that_it_keeps_running() {
+    let world = World::new();
+    world.app("blog");
+    // Backups are off, so each restore is refused after its warnings.
+    let restore =
+        |app: &str| world.cli().fails(&format!("backups restore --at 2020-01-01T00:00:00Z --yes --app {app}"));
+    has(&restore("blog"), &["warning: this does not stop blog", "slipway scale --app blog"]);
+    assert!(!restore("deleted").contains("does not stop"));
 }

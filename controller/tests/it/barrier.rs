@@ -125,3 +125,16 @@ fn job_has_its_reason_as_soon_as_its_host_has_reported_its_end() {
     let job = world.client.call(&endpoints::JOB, &["blog", id.as_str()], &()).unwrap();
     assert!(job.state == "down" && job.reason.is_some(), "{job:?}");
 }
+
+#[test]
+fn repeated_promotion_waits_in_both_formats() {
+    let world = World::new();
+    world.serving_app("staging", &[]);
+    world.app("live");
+    let (cli, promote) = (world.cli(), "promote --from staging --to live --yes");
+    assert!(!notes(&cli, promote).contains(WARNING));
+    add_down_host(&world, "lost");
+    for flag in ["", "--json"] {
+        has(&notes(&cli, &format!("{promote} {flag}")), &["on lost (down)"]);
+    }
+}

@@ -7,7 +7,7 @@ use types::access::Role::{self, AppAdmin, AppDeploy, AppPreview, AppRead, Cluste
 use crate::images::Gallery;
 use crate::people;
 use crate::world::World;
-use crate::world::cli::{Cli, has};
+use crate::world::cli::{Cli, beside, has};
 
 /// Commands about the app `shop` with the lowest role that may run them, in an order in which they succeed.
 const COMMANDS: &[(Role, &str)] = &[
@@ -137,4 +137,19 @@ fn client_serves_an_apps_own_admin() {
         if echo "$secret" | slipway login "$address" 2>&1; then exit 1; fi
         printf 'no\n' | script -qec "slipway login $address" /dev/null | grep -F "has a certificate with the pin $pin""#;
     has(&admin.sh(login).ok(), &["--pin is required without a terminal"]);
+}
+
+#[test]
+fn login_without_a_token_is_approved_in_a_browser() {
+    let world = &people::world(&["shop"]);
+    let browser = people::join(world, "kim", AppDeploy, &["shop"]).browser;
+    let cli = world.cli_with("");
+    let address = cli.sh("printf '%s --pin %s' $SLIPWAY_API_ADDRESS $SLIPWAY_API_PIN").ok();
+    let cli = cli.with("SLIPWAY_API_ADDRESS", "").with("SLIPWAY_API_PIN", "");
+    let (is_ok, text) = beside(&cli, &format!("login {address} --browser"), "shows the code", |line| {
+        let user_code = line.trim_end_matches(':').rsplit(' ').next().unwrap().to_owned();
+        browser.call(&endpoints::DEVICE_APPROVE, &[], &endpoints::DeviceApproval { user_code }).unwrap();
+    });
+    assert!(is_ok, "{text}");
+    has(&cli.ok("whoami"), &["kim"]);
 }

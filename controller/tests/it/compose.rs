@@ -18,7 +18,8 @@ use types::{ArtifactId, Code, Digest, Fault};
 
 use crate::images::{Gallery, new_image};
 use crate::permissions::{outside, token};
-use crate::world::{LIMIT, World, refusal};
+use crate::world::cli::has;
+use crate::world::{LIMIT, World, map, refusal};
 
 fn store(blobs: &BlobClient, mut content: &[u8]) -> Digest {
     let digest = image::digest_of(content);
@@ -55,6 +56,11 @@ pub(crate) fn shop(image: &ArtifactId, colour: &str) -> ComposeProject {
         })),
     });
     serde_json::from_value(json!({ "services": services })).unwrap()
+}
+
+/// The same as the files of a commit, which gives the project an app of its own.
+pub(crate) fn committed(image: &ArtifactId, colour: &str) -> ComposeProject {
+    ComposeProject { revision: map(&[("git.commit", &"a".repeat(40))]), ..shop(image, colour) }
 }
 
 pub(crate) fn up(
@@ -391,4 +397,25 @@ fn after_a_failed_first_run_only_the_failed_service_has_changes() {
     let plan = world.client.call(&endpoints::COMPOSE_PLAN, &["two"], &project).unwrap();
     let actions = Vec::from_iter(plan.services.iter().map(|one| one.action));
     assert_eq!(actions, [ComposeAction::Unchanged, ComposeAction::Deploy]);
+}
+
+/// The builder has replaced `${MAIL}` in a commit's file, so the controller sees only a new value.
+#[test]
+fn hold_outlasts_a_new_value_of_a_variable_that_the_file_does_not_declare() {
+    let world = World::new();
+    let image = image(&world);
+    let client = world.client.clone().header(endpoints::READS_EXTENSION, "1".to_owned());
+    let project = |colour: &str, mail: &str| {
+        let mut project = committed(&image, colour);
+        project.services.get_mut("web").unwrap().environment.insert("MAIL".into(), mail.into());
+        project
+    };
+    for colour in ["red", "blue"] {
+        up(&client, "shop", &project(colour, "old-secret")).unwrap();
+    }
+    world.cli().ok("rollback --app shop-web");
+    world.cli().ok("env set MAIL=new-secret --app shop");
+    let plan = |mail| json!(client.call(&endpoints::COMPOSE_PLAN, &["shop"], &project("blue", mail)).unwrap());
+    has(&plan("new-secret").to_string(), &["keeps its earlier MAIL"]);
+    has(&plan("from-the-file").to_string(), &["this ends its hold"]);
 }

@@ -1,7 +1,8 @@
 //! A fake host that runs nothing: it reports the status that each claim's environment selects, and stands in for further hosts.
 //!
 //! `BEHAVE` = `up` (the default), `crash` (ends at once with code 3), `deaf` (never healthy, found out after a
-//! minute), `never` (starts for ever), `linger` (has an instance, and drains for ever), `serve` (responds to HTTP: see `host_serving`).
+//! minute), `never` (starts for ever), `linger` (has an instance, and drains for ever), `serve` (responds to HTTP: see `host_serving`),
+//! `answer` (up, and reports the status 200 for its first request).
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -20,6 +21,7 @@ use store_client::StoreClient;
 use store_client::table::{RowChange, TableEvent};
 use types::host::{Capacity, Claim, Host, HostState};
 use types::job::{DownReason, JobState, JobStatus, Lifecycle, Stdio};
+use types::readiness::FirstAnswer;
 use types::{ApiError, Code, HostId};
 
 pub(crate) const HOST: &str = "h1";
@@ -210,6 +212,10 @@ pub(crate) fn wait_stopping(store: &StoreClient, job: &str) {
 }
 
 pub(crate) fn say(store: &StoreClient, job: &str, state: JobState) {
+    report(store, job, state, None);
+}
+
+fn report(store: &StoreClient, job: &str, state: JobState, first_answer: Option<FirstAnswer>) {
     let wall = os::clock::wall().unix_millis();
     // One that is found deaf had its whole start time.
     let lived = if matches!(&state, JobState::Down(DownReason::Failed { .. })) { 60_000 } else { 0 };
@@ -222,7 +228,7 @@ pub(crate) fn say(store: &StoreClient, job: &str, state: JobState) {
         started_ms: wall - lived,
         ended_ms: if state.is_down() { wall } else { 0 },
         chosen_port: None,
-        first_answer: None,
+        first_answer,
         overdue: None,
         paused: false,
         limits: Vec::new(),
@@ -287,6 +293,10 @@ fn begin(store: &StoreClient, claim: &Claim, ended: &mut std::collections::BTree
         "crash" => Some(DownReason::Exited { code: 3 }),
         "deaf" => Some(DownReason::Failed { reason: "nothing listens on port 8080".into() }),
         "never" => return,
+        "answer" => {
+            let answer = serde_json::from_value(serde_json::json!({ "answer": { "status": 200 } })).unwrap();
+            return report(store, &job, JobState::Up, Some(answer));
+        }
         "linger" if claim.spec.service.is_none() => None,
         "linger" => {
             register(store, claim, NO_ADDRESS, InstanceState::Up);

@@ -4,15 +4,19 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use api::cell::{CLAIMS, STATUS, VOLUMES};
-use api::host::{self as endpoints, HostJob, HostStatus, Snapshot, Volume, VolumeProgress};
+use api::host::{self as endpoints, HostJob, HostStatus, RebootNeed, Snapshot, Volume, VolumeProgress};
 use rpc::attach::PROTOCOL;
 use rpc_server::Service;
 use store_client::StoreClient;
+use store_client::table::Table;
 use types::cell::VolumeHome;
 use types::host::Host;
 use types::{ApiError, HostId, VolumeName};
 
 use crate::host::{HOST, echo};
+
+/// The hosts that report the need of a reboot.
+pub(crate) const REBOOTS: Table<RebootNeed> = Table::new("test/reboots/");
 
 #[derive(Default)]
 struct Storage {
@@ -30,11 +34,11 @@ fn jobs(store: &StoreClient) -> Result<Vec<HostJob>, ApiError> {
     Ok(CLAIMS.list(store, &[HOST])?.0.into_iter().filter_map(|row| job(row.value)).collect())
 }
 
-fn status(host: &Host) -> HostStatus {
+fn status(store: &StoreClient, host: &Host) -> HostStatus {
     HostStatus {
         standbys: Vec::new(),
         boot: String::new(),
-        reboot: None,
+        reboot: REBOOTS.get(store, &[host.id.as_str()]).ok().flatten().map(|row| row.value),
         old_binary_apps: Vec::new(),
         host: host.clone(),
         status: "healthy".into(),
@@ -71,11 +75,10 @@ pub(crate) fn with_storage<S: Send + Sync + 'static>(
     record: Host,
 ) -> Service<S> {
     let storage: Arc<Mutex<Storage>> = Arc::default();
-    let (of_jobs, of_home) = (store.clone(), store.clone());
-    let of_renames = store.clone();
+    let [of_status, of_jobs, of_tools, of_home, of_renames] = std::array::from_fn(|_| store.clone());
     let [made, renamed, gone, listed, kept, seen, dropped] = std::array::from_fn(|_| Arc::clone(&storage));
     service
-        .on(&endpoints::STATUS, move |_, _, ()| Ok(status(&record)))
+        .on(&endpoints::STATUS, move |_, _, ()| Ok(status(&of_status, &record)))
         .on(&endpoints::JOBS, move |_, _, ()| jobs(&of_jobs))
         .lines(&endpoints::STACK, |_, call, (), out| {
             let name = types::stack::Layer::parse(call.param(0)).unwrap();
@@ -88,9 +91,12 @@ pub(crate) fn with_storage<S: Send + Sync + 'static>(
             };
             out.send(&endpoints::StackProgress::Ready(layer))
         })
-        .raw(&endpoints::EXEC, |_, _, exchange| {
+        .raw(&endpoints::EXEC, move |_, call, exchange| {
+            let exec = exchange.json_body()?;
             let (stream, early) = exchange.upgrade(PROTOCOL)?;
-            echo(std::io::Read::chain(early.as_slice(), &stream), &stream);
+            if !crate::host_members::run_tool(&of_tools, call.param(0), &exec, &stream) {
+                echo(std::io::Read::chain(early.as_slice(), &stream), &stream);
+            }
             Ok(())
         })
         .on(&endpoints::VOLUMES, move |_, _, ()| {

@@ -6,19 +6,30 @@ use serde_json::json;
 use store_client::table::{RowChange, TableEvent};
 use testkit::wait_until;
 use types::Fault;
-use types::app::{Deployment, Release};
+use types::app::{App, Deployment, Release};
 use types::cell::OneOff;
 use types::preview::PreviewPhase;
 use types::route::Route;
 
 use crate::backups::ask;
 use crate::images::Gallery;
+use crate::world::cli::has;
 use crate::world::{LIMIT, World, digest, refusal};
 
 fn route_of_preview(world: &World, branch: &str) -> Route {
     let new = NewPreview { branch: branch.to_owned(), ..NewPreview::default() };
     let app = world.client.call(&endpoints::PREVIEW_CREATE, &["blog"], &new).unwrap();
     world.client.call(&endpoints::ROUTES, &[app.id.as_str()], &()).unwrap().remove(0)
+}
+
+/// A new preview, once its preparation has succeeded or failed.
+pub(crate) fn prepared(world: &World, parent: &str, branch: &str, pull_request: Option<u64>) -> App {
+    let new = NewPreview { branch: branch.to_owned(), pull_request, ..NewPreview::default() };
+    let id = world.client.call(&endpoints::PREVIEW_CREATE, &[parent], &new).unwrap().id;
+    wait_until("the preview", LIMIT, || {
+        let app = world.client.call(&endpoints::APP, &[id.as_str()], &()).unwrap();
+        (app.preview.as_ref()?.phase != PreviewPhase::Preparing).then_some(app)
+    })
 }
 
 /// The first job that `action` requests. Such a job ends at once and its request is deleted, so polling would miss it.
@@ -88,9 +99,7 @@ fn idle_time_counts_from_the_end_of_a_deployment_and_sleep_from_that_of_the_jobs
     ask(world, Method::Put, "/apps/blog/preview-settings", json!({ "idle_s": 30 }));
     let state = |app: &str| world.client.call(&endpoints::APP, &[app], &()).unwrap().preview.unwrap();
     let deploy = |branch: &str, behaviour: &str| {
-        let new = NewPreview { branch: branch.to_owned(), ..NewPreview::default() };
-        let app = world.client.call(&endpoints::PREVIEW_CREATE, &["blog"], &new).unwrap().id.to_string();
-        wait_until("the preview", LIMIT, || (state(&app).phase == PreviewPhase::Ready).then_some(()));
+        let app = prepared(world, "blog", branch, None).id.to_string();
         world.ended(&world.deploy(&app, &world.release(&app, &["web"], &[("BEHAVE", behaviour)])).unwrap())
     };
     let end_at = |deployment: &Deployment, time: &str| {
@@ -167,4 +176,38 @@ fn promotion_names_the_values_of_the_build_that_differ() {
     let plan = world.client.call_query(&endpoints::PROMOTION, &["live"], &[("from", "staging")], &()).unwrap();
     assert_eq!(plan.embedded, ["CDN", "VITE_API_URL"]);
     assert!(plan.commit.is_some() && !json!(plan).to_string().contains("example.com"));
+}
+
+#[test]
+fn failed_scrub_of_a_project_without_a_datastore_says_which_databases_it_reaches() {
+    let world = &World::new();
+    let project = crate::compose::committed(&crate::compose::image(world), "red");
+    crate::compose::up(&world.client, "shop", &project).unwrap();
+    world.cli().ok("env set BEHAVE=crash --app shop");
+    let settings = json!({ "source": "shop", "service": "web", "scrub": "anonymize", "inherit": ["BEHAVE"] });
+    ask(world, Method::Put, "/apps/shop/preview-settings", settings);
+    let preview = prepared(world, "shop", "fix", None).preview.unwrap();
+    assert_eq!(preview.phase, PreviewPhase::Failed, "{preview:?}");
+    has(preview.notes.last().unwrap(), &["the scrub command failed", "are managed ones"]);
+}
+
+/// The world has no builder, so the reset fails.
+#[test]
+fn failed_reset_has_the_repository_of_a_pull_request_polled() {
+    let cluster = Gallery::new();
+    let world = &cluster.world;
+    world.app("blog");
+    ask(world, Method::Put, "/apps/blog/connection", json!({ "url": "git@example.test:team/blog.git" }));
+    ask(world, Method::Put, "/apps/blog/preview-settings", json!({}));
+    let app = prepared(world, "blog", "fix", Some(7)).id.to_string();
+    let artifact = json!({ "type": "slug", "layers": [digest('a'), cluster.store("code")] });
+    let artifact = ask(world, Method::Post, "/artifacts", artifact);
+    let new = json!({ "app_id": app, "artifacts": [artifact["id"]], "meta": { "git.commit": "a".repeat(40) },
+        "processes": { "web": {} } });
+    let release: Release = serde_json::from_value(ask(world, Method::Post, "/releases", new)).unwrap();
+    world.ended(&world.deploy(&app, &release).unwrap());
+    let is_polled = || ask(world, Method::Get, "/audit", json!(null)).to_string().contains("connection/sync");
+    assert!(!is_polled());
+    has(&world.cli().fails("previews reset fix --app blog --yes"), &["deleted the data of"]);
+    assert!(is_polled());
 }

@@ -220,3 +220,19 @@ fn own_provider_called_mysql_keeps_its_name_before_and_after_an_upgrade() {
         }
     }
 }
+
+#[test]
+fn end_of_a_preview_deletes_its_resource_or_warns() {
+    let world = World::new();
+    let (databases, _listening) = databases(world.dir.path(), &world.shutdown);
+    register(&world);
+    world.app("blog");
+    crate::backups::ask(&world, http1::Method::Put, "/apps/blog/preview-settings", json!({}));
+    for is_broken in [false, true] {
+        let preview = crate::previews::prepared(&world, "blog", "fix", None);
+        add(&world, "", preview.id.as_str(), json!(null)).unwrap();
+        databases.is_broken.store(is_broken, Ordering::Relaxed);
+        let ended = world.client.call(&endpoints::PREVIEW_DELETE, &["blog", preview.id.as_str()], &()).unwrap();
+        assert_eq!([databases.count(), ended.warnings.len()], [usize::from(is_broken); 2], "{ended:?}");
+    }
+}

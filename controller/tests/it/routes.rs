@@ -8,12 +8,13 @@ use api::controller::{self as endpoints, DomainMigration, NewRelease};
 use os::clock::WallTime;
 use rpc::{CallError, Client, Endpoint};
 use serde_json::{Value, json};
+use testkit::wait_until;
 use types::access::Role;
 use types::route::{Policy, Route};
 use types::{Code, Fault};
 
 use crate::permissions::{outside, token};
-use crate::world::{World, refusal};
+use crate::world::{LIMIT, World, refusal};
 
 fn add(client: &Client, app: &str, body: Value) -> Result<Route, CallError> {
     client.call(&Endpoint::post("/apps/:app/routes"), &[app], &body)
@@ -259,4 +260,28 @@ fn client_timeouts_are_validated_and_restored() {
     let is_chosen = |object: &_| matches!(object, endpoints::BackupObject::RouteTimeouts(_));
     let restored = crate::logs::restore_all(&world, is_chosen);
     assert_eq!(restored.client.call(&endpoints::ROUTE_TIMEOUTS, &[], &()).unwrap(), timeouts);
+}
+
+#[test]
+fn requests_fail_at_once_for_a_lost_volume_and_wait_while_it_is_held() {
+    let world = World::new();
+    world.app("blog");
+    let mut like = world.release("blog", &["web"], &[]);
+    let volume = types::app::ProcessVolume { path: "/data".into(), name: Some("data".into()), each_host: false };
+    like.processes.values_mut().for_each(|spec| spec.volumes.push(volume.clone()));
+    let artifacts = like.artifacts.iter().map(ToString::to_string).collect();
+    let new = NewRelease { app_id: "blog".into(), artifacts, processes: like.processes, ..NewRelease::default() };
+    let release = world.client.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap();
+    world.ended(&world.deploy("blog", &release).unwrap());
+    let job = world.wait_up("blog", &release, 1).remove(0).id;
+    let mut row = api::cell::VOLUMES.select(&world.store, Some).unwrap().remove(0);
+    let is_blocked = || api::discovery::BLOCKED.get(&world.store, &["blog-web"]).unwrap().is_some();
+
+    (row.value.blank, row.value.missing) = (false, true);
+    api::cell::VOLUMES.put(&world.store, &[&row.id], &row.value, None).unwrap();
+    crate::host::end(&world.store, job.as_str(), 1);
+    wait_until("routers refuse requests", LIMIT, || is_blocked().then_some(()));
+    row.value.held = Some("a restore".to_owned());
+    api::cell::VOLUMES.put(&world.store, &[&row.id], &row.value, None).unwrap();
+    wait_until("routers let requests wait", LIMIT, || (!is_blocked()).then_some(()));
 }

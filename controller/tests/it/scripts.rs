@@ -1,26 +1,12 @@
 //! Commands as a script uses them: repeated, beside other work, and judged by their exit status and words.
 
-use std::io::BufRead as _;
-
 use api::cell::HOSTS;
 use api::controller as endpoints;
 use types::job::{DownReason, JobState};
 
 use crate::host::HOST;
-use crate::world::cli::{Cli, has};
+use crate::world::cli::{beside, has};
 use crate::world::{World, refusal};
-
-/// Run a command, and `act` once it has printed `cue`. Returns whether it succeeded, and what it printed after that.
-fn beside(cli: &Cli, line: &str, cue: &str, act: impl FnOnce()) -> (bool, String) {
-    let mut command = cli.command("sh");
-    command.args(["-c", &format!("slipway {line}")]).stderr(std::process::Stdio::piped());
-    let mut child = command.spawn().unwrap();
-    let mut lines = std::io::BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
-    assert!(lines.any(|line| line.contains(cue)), "{line} did not print {cue:?}");
-    act();
-    let text = String::from_iter(lines);
-    (child.wait().unwrap().success(), text)
-}
 
 #[test]
 fn repeated_change_fails_with_the_deployment_that_has_it() {
@@ -31,7 +17,7 @@ fn repeated_change_fails_with_the_deployment_that_has_it() {
     cli.ok("env set BEHAVE=never --no-wait");
     has(&cli.ok("env set KEPT=1 --queue"), &["nothing to change"]);
 
-    let (is_ok, text) = beside(&cli, "env set BEHAVE=never --queue", "is not deployed yet", || {
+    let (is_ok, text) = beside(&cli, "env set BEHAVE=never --queue", "is not deployed yet", |_| {
         cli.ok("deployments cancel");
     });
     assert!(!is_ok && text.contains("(deploy_aborted)"), "{text}");
@@ -171,7 +157,7 @@ fn queued_counts_are_there_when_scale_returns() {
     cli.ok("deployments pause");
     has(&cli.ok("scale web=2 --queue"), &["warning: not scaled", "paused"]);
     cli.ok("deployments resume");
-    let (is_ok, text) = beside(&cli, "scale web=3 --queue", "when the running deployment has ended", || {
+    let (is_ok, text) = beside(&cli, "scale web=3 --queue", "when the running deployment has ended", |_| {
         cli.ok("deployments cancel --no-wait");
     });
     assert!(is_ok && text.contains("web: 1 -> 3"), "{text}");
@@ -188,7 +174,7 @@ fn queued_scale_sleeps_and_is_refused_as_a_direct_one() {
     }
     has(&cli.fails("scale mail=1 --wake --queue --no-wait"), &["receives no requests"]);
     cli.ok("scale web=1 --wake --queue --no-wait");
-    let (is_ok, text) = beside(&cli, "scale web=2 --queue", "when the running deployment has ended", || {
+    let (is_ok, text) = beside(&cli, "scale web=2 --queue", "when the running deployment has ended", |_| {
         cli.ok("deployments cancel --no-wait");
     });
     assert!(is_ok, "{text}");
@@ -204,14 +190,14 @@ fn first_worker_that_crashes_after_its_start_fails_scale() {
     cli.ok("process set mail -- true");
     cli.ok("scale mail=0");
     cli.ok("deployments set warmup=60s");
-    let (is_ok, text) = beside(&cli, "scale mail=1", "stay up", || {
+    let (is_ok, text) = beside(&cli, "scale mail=1", "stay up", |_| {
         let job = world.jobs("blog").into_iter().find(|job| job.state == "up").unwrap();
         crate::host::say(&world.store, job.id.as_str(), JobState::Down(DownReason::Exited { code: 3 }));
     });
     assert!(!is_ok && text.contains("slipway log -t mail"), "{text}");
     cli.ok("scale mail=0");
     cli.ok("deployments set warmup=1s");
-    let (is_ok, text) = beside(&cli, "scale mail=1", "stay up", || {
+    let (is_ok, text) = beside(&cli, "scale mail=1", "stay up", |_| {
         let job = world.jobs("blog").into_iter().find(|job| job.state == "up").unwrap();
         crate::host::say(&world.store, job.id.as_str(), JobState::Down(DownReason::Exited { code: 143 }));
     });
@@ -417,7 +403,7 @@ fn rotation_waits_for_the_jobs_that_have_the_old_credentials() {
     let cli = world.cli().app("blog");
     cli.ok("resource add db");
     cli.ok("env set BEHAVE=linger");
-    let (is_ok, text) = beside(&cli, "resource rotate db", "deployed in", || {
+    let (is_ok, text) = beside(&cli, "resource rotate db", "deployed in", |_| {
         world.other_deployment()();
         assert_eq!(provider.logins(), [[1, 2]]);
         let old = world.jobs("blog").into_iter().find(|job| job.state == "stopping").unwrap();
@@ -490,7 +476,7 @@ fn change_that_something_else_overrides_says_so() {
     has(&cli.ok("scale web=1"), &["outside any volume"]);
 
     world.stop_scheduler();
-    let (is_ok, text) = beside(&cli, "scale web=4", "scaling web", || drop(cli.ok("scale web=2 --no-wait")));
+    let (is_ok, text) = beside(&cli, "scale web=4", "scaling web", |_| drop(cli.ok("scale web=2 --no-wait")));
     assert!(!is_ok && text.contains("another change has set web=2"), "{text}");
     cli.ok("autoscale set web --max 5 --requests 9");
     has(&cli.ok("scale web=6 --no-wait"), &["autoscaled from 1 to 5"]);

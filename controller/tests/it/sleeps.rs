@@ -4,9 +4,11 @@ use api::controller::{self as endpoints, NewRelease, NewScale};
 use api::discovery::{LOADS, Load, WANTED};
 use testkit::wait_until;
 use types::app::{ProcessSpec, Release, Wake};
+use types::job::HealthCheck;
+use types::readiness::Answer;
 use types::{Code, ServiceName};
 
-use crate::world::{LIMIT, World, refusal};
+use crate::world::{LIMIT, World, map, refusal};
 
 fn scale(world: &World, release: &Release, kind: &str, count: u32, idle_s: u32) -> Result<(), rpc::CallError> {
     let (new_processes, wake) = ([(kind.parse().unwrap(), count)].into(), [(kind.parse().unwrap(), idle_s)].into());
@@ -103,4 +105,31 @@ fn process_type_that_sleeps_wakes_while_its_app_is_deployed() {
     world.client.call(&endpoints::DEPLOYMENT_ABORT, &[deployment.id.as_str()], &by).unwrap();
     world.ended(&deployment);
     assert!(is_awake(&world.wait_up("blog", &first, 3)), "going back leaves them awake");
+}
+
+#[test]
+fn new_release_of_a_sleeping_app_is_compared_with_the_answer_that_it_came_up_with() {
+    let world = World::new();
+    world.app("blog");
+    let mut like = world.release("blog", &["web"], &[]);
+    like.processes.values_mut().for_each(|spec| spec.ports[0].check = Some(HealthCheck::unconfigured()));
+    let [first, second] = ["answer", "never"].map(|behaviour| {
+        let new = NewRelease {
+            app_id: "blog".into(),
+            artifacts: like.artifacts.iter().map(ToString::to_string).collect(),
+            env: map(&[("BEHAVE", behaviour)]),
+            processes: like.processes.clone(),
+            ..NewRelease::default()
+        };
+        world.client.call(&endpoints::RELEASE_CREATE, &[], &new).unwrap()
+    });
+    world.ended(&world.deploy("blog", &first).unwrap());
+    scale(&world, &first, "web", 0, 60).unwrap();
+    wait_until("nothing runs", LIMIT, || world.jobs("blog").is_empty().then_some(()));
+    world.deploy("blog", &second).unwrap();
+    let request = wait_until("the new job", LIMIT, || {
+        let mut specs = api::cell::CLAIMS.select(&world.store, |row| Some(row.value.spec)).unwrap().into_iter();
+        specs.find(|spec| spec.release.as_ref() == Some(&second.id))?.service?.first_request
+    });
+    assert_eq!((request.replaces, request.earlier_answer), (Some(first.id), Some(Answer::Status(200))));
 }

@@ -184,3 +184,15 @@ fn jobs_that_forbade_an_overlap_are_replaced_without_one() {
         assert_eq!(deployment.strategy, strategy);
     }
 }
+
+/// A system app's root has no certificates, and the catalog is served over HTTPS.
+#[test]
+fn dashboard_gets_the_ca_bundle_of_its_host() {
+    let world = World::new();
+    crate::sessions::install(&world);
+    let spec = testkit::wait_until("its job", crate::world::LIMIT, || {
+        let mut specs = api::cell::CLAIMS.select(&world.store, |row| Some(row.value.spec)).unwrap().into_iter();
+        specs.find(|spec| spec.app.as_str() == api::dashboard::APP_ID)
+    });
+    assert!(spec.files.iter().any(|file| file.source == types::job::FileSource::CaBundle), "{spec:?}");
+}

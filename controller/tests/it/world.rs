@@ -34,8 +34,8 @@ pub(crate) const DOMAIN: &str = "example.org";
 pub(crate) const KILL_DIR: &str = "CONTROLLER_TEST_DIR";
 pub(crate) const KILL_JOB: &str = "CONTROLLER_TEST_JOB";
 
-/// The seconds by which the clock of such a process is ahead.
-const CLOCK_OFF: &str = "SLIPWAY_TEST_CLOCK_OFF";
+/// The seconds by which the clock of a process is ahead.
+pub(crate) const CLOCK_OFF: &str = "SLIPWAY_TEST_CLOCK_OFF";
 
 /// The service of the world's controllers that runs their loops. The response is false if the controller does not lead.
 const LOOPS: &str = "loops";

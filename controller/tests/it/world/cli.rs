@@ -3,6 +3,7 @@
 //! The world has no daemon, so the commands that need one (`doctor`, `host`, the operator's `token create` and `user invite`) are for a cluster.
 
 use std::fmt;
+use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
@@ -220,6 +221,23 @@ pub(crate) fn run(command: &mut Command) -> Output {
         testkit::codes::record_in(&stderr);
     }
     Output { command: words, code: output.status.code().unwrap_or(-1), stdout, stderr }
+}
+
+/// Run a command, and `act` on the first line that has `cue`. Returns whether it succeeded, and what it printed after that line.
+pub(crate) fn beside(cli: &Cli, arguments: &str, cue: &str, act: impl FnOnce(&str)) -> (bool, String) {
+    let mut command = cli.command("sh");
+    command
+        .args(["-c", &format!("slipway {arguments}")])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut lines = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let mut before = Vec::new();
+    let line = lines.by_ref().inspect(|line| before.push(line.clone())).find(|line| line.contains(cue));
+    act(&line.unwrap_or_else(|| panic!("{arguments} did not print {cue:?}: {before:#?}")));
+    let text = String::from_iter(lines);
+    (child.wait().unwrap().success(), text)
 }
 
 #[track_caller]
