@@ -419,3 +419,17 @@ fn hold_outlasts_a_new_value_of_a_variable_that_the_file_does_not_declare() {
     has(&plan("new-secret").to_string(), &["keeps its earlier MAIL"]);
     has(&plan("from-the-file").to_string(), &["this ends its hold"]);
 }
+
+/// Each new app appears between some plan's view of the project and its check of the names.
+#[test]
+fn project_can_be_planned_while_its_first_run_creates_its_apps() {
+    let world = World::new();
+    let names = Vec::from_iter((0..8).map(|number| format!("s{number}")));
+    let project = mounting(&image(&world), &Vec::from_iter(names.iter().map(|name| (name.as_str(), &[][..]))));
+    std::thread::scope(|scope| {
+        let run = os::thread::scoped(scope, "up", || up(&world.client, "shop", &project).unwrap()).unwrap();
+        while !run.is_finished() && world.client.call(&endpoints::APPS, &[], &()).unwrap().len() < names.len() {
+            world.client.call(&endpoints::COMPOSE_PLAN, &["shop"], &project).unwrap();
+        }
+    });
+}
