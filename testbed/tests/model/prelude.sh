@@ -69,10 +69,10 @@ eventually() {
   done
 }
 
-# visit PATH [DOMAIN]: print the response that a member of the team gets, with its head.
+# visit PATH [DOMAIN [SCHEME]]: print the response that a member of the team gets, with its head.
 visit() {
-  on 0 curl --silent --show-error --include --noproxy '*' --max-time 20 --header "Host: ${2:-$APP.slipway.localhost}" \
-    --header "X-Slipway-Token: $TOKEN" --header "Authorization: $BASIC" "http://127.0.0.1$1"
+  on 0 curl --silent --show-error --include --noproxy '*' --max-time 20 --http1.1 --insecure --connect-to ::127.0.0.1: \
+    --header "X-Slipway-Token: $TOKEN" --header "Authorization: $BASIC" "${3:-http}://${2:-$APP.slipway.localhost}$1"
 }
 
 # Print what outside.py has received.

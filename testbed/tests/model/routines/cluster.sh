@@ -36,9 +36,10 @@ network_rules() {
   slipway_on 0 network probe gateway
 }
 
+# Outside `localhost`, a login needs HTTPS.
 change_domain() {
   slipway domain set other.test
-  has "200 OK" visit /state "$APP.other.test"
+  has "200 OK" visit /state "$APP.other.test" https
   slipway domain set slipway.localhost
 }
 
