@@ -204,7 +204,9 @@ impl View {
         let mut tokens = controller.call(&endpoints::TOKENS, &[], &())?;
         tokens.retain(|token| token.name.starts_with("for-"));
         let users = users(&controller)?;
-        let volumes = api::cell::VOLUMES.select(&store, |row| (!row.value.unwanted).then_some(row.id))?;
+        // A deleted volume leaves a blank record.
+        let volumes =
+            api::cell::VOLUMES.select(&store, |row| (!row.value.unwanted && !row.value.blank).then_some(row.id))?;
         let mut apps = BTreeMap::new();
         for app in &all {
             let id = [app.id.as_str()];

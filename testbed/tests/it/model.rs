@@ -96,7 +96,8 @@ fn cluster_commands_change_only_what_they_name_and_can_be_undone() {
         [&[Create("shop", 1), Create("blog", 2)][..], &withdrawn, &[Backup], &withdrawn, &swapped, &restores].concat();
     let mut data =
         plain(&[Create("shop", 1), AddVolume("shop"), Write("shop", 2), Snapshot("shop", 3), Write("shop", 4)]);
-    data.push(undone(RestoreSnapshot("shop")));
+    data.extend([undone(RestoreSnapshot("shop")), DetachVolume("shop").into(), undone(DeleteVolume("shop"))]);
+    data.extend(plain(&[DeleteVolume("shop"), AddVolume("shop"), Write("shop", 5)]));
     play(&[
         plain(&names),
         data,
