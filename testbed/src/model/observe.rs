@@ -204,9 +204,7 @@ impl View {
         let mut tokens = controller.call(&endpoints::TOKENS, &[], &())?;
         tokens.retain(|token| token.name.starts_with("for-"));
         let users = users(&controller)?;
-        // A deleted volume leaves a blank record.
-        let volumes =
-            api::cell::VOLUMES.select(&store, |row| (!row.value.unwanted && !row.value.blank).then_some(row.id))?;
+        let volumes = api::cell::VOLUMES.select(&store, |row| (!row.value.unwanted).then_some(row))?;
         let mut apps = BTreeMap::new();
         for app in &all {
             let id = [app.id.as_str()];
@@ -228,11 +226,19 @@ impl View {
                     settings.push(setting.on);
                 }
             }
+            let has_volume = match volumes.iter().find(|row| row.id.starts_with(id[0]) && row.id.ends_with("data")) {
+                // A deleted volume leaves a blank record, and that of an undeleted one is blank until its host has noticed.
+                Some(row) if row.value.blank && !is_host_away => {
+                    let listed = controller.call(&endpoints::STORAGE, &id, &())?.volumes;
+                    listed.iter().any(|volume| volume.name.as_str() == row.id)
+                }
+                row => row.is_some_and(|row| !row.value.blank),
+            };
             let view = AppView {
                 served: served.transpose()?,
                 rows: if is_host_away { None } else { rows(host, app.name.as_str())? },
                 members: members(host, id[0])?,
-                has_volume: volumes.iter().any(|name| name.starts_with(id[0]) && name.ends_with("data")),
+                has_volume,
                 settings,
                 access: Access {
                     links: all
