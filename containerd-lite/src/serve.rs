@@ -69,6 +69,9 @@ pub(crate) fn service(agent: &Agent) -> Service<Agent> {
         .lines(&host_api::logs::HOST_SEARCH, |agent, call, (), out| log::search(agent, call, out))
         .on(&host_api::breakdown::HOST_BREAKDOWN, |agent, call, query| log::breakdown(agent, call, &query))
         .lines(&endpoints::STACK, |agent, call, (), out| make_layer(agent, call, out))
+        .on(&endpoints::STACK_LIST, |agent, _, ()| {
+            Ok(stack::all(&agent.shared.tools.stack).into_iter().map(|layer| layer.digest).into_set())
+        })
         .on(&endpoints::STACK_LAYER, |agent, call, ()| {
             find_layer(agent, call.param(0))?.ok_or_else(|| ApiError::not_found("stack layer", call.param(0)))
         })

@@ -9,6 +9,7 @@ pub(crate) mod deployer;
 mod drains;
 mod failures;
 pub(crate) mod garbage;
+mod layer_copies;
 pub(crate) mod leader;
 mod logins;
 pub(crate) mod migration;

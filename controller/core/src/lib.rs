@@ -34,6 +34,7 @@ pub mod datastore;
 pub mod deployment;
 pub mod exposure;
 pub mod host_loss;
+pub mod layer_copies;
 pub mod limits;
 pub mod move_in;
 pub mod names;

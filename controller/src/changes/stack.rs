@@ -13,9 +13,10 @@ use api::controller::Stack;
 use api::host::{STACK, STACK_PRUNE, StackLayer, StackProgress};
 use api::objects::{ARTIFACTS, SETTINGS, STACK_LAYERS, STACK_SETTING, Setting, stack_generation};
 use rpc::CallError;
+use store_client::StoreClient;
 use types::app::Artifact;
 use types::stack::{Distribution, Layer, META_LAYERS};
-use types::{ApiError, AppId, Code};
+use types::{ApiError, AppId, Code, Digest};
 
 use crate::records::change::{By, Change, json};
 use crate::records::cluster::hosts::hosts;
@@ -34,12 +35,17 @@ pub(crate) fn abandon(controller: &Controller, generation: u64) -> Result<(), Ap
     prune_with(controller, 0, &[("abandoned", &generation.to_string())])
 }
 
-fn prune_with(controller: &Controller, before: u64, query: &[(&str, &str)]) -> Result<(), ApiError> {
+/// The stack layers of all artifacts.
+pub(crate) fn used_layers(store: &StoreClient) -> Result<BTreeSet<Digest>, ApiError> {
     let mut used = BTreeSet::new();
-    for row in ARTIFACTS.scan(&controller.store) {
+    for row in ARTIFACTS.scan(store) {
         used.extend(row?.value.stack_layers().iter().cloned());
     }
-    let used = Vec::from_iter(used);
+    Ok(used)
+}
+
+fn prune_with(controller: &Controller, before: u64, query: &[(&str, &str)]) -> Result<(), ApiError> {
+    let used = Vec::from_iter(used_layers(&controller.store)?);
     for (host, client) in hosts(controller, QUIET_MAX)? {
         if let Err(error) = client.call_query(&STACK_PRUNE, &[&before.to_string()], query, &used) {
             log::warn!(host:% = host, error:% = os::text::chain(&error); "unused stack layers not removed");

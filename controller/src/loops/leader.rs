@@ -9,7 +9,9 @@ use api::cell::{LEADERS, Leader};
 use store_client::{Election, Term};
 
 use super::periodic::{Loop, Loops};
-use super::{blocked, datastores, drains, garbage, logins, migration, previews, resources, stack, standbys, trash};
+use super::{
+    blocked, datastores, drains, garbage, layer_copies, logins, migration, previews, resources, stack, standbys, trash,
+};
 use crate::limits::LEADER_TTL;
 use crate::records::cluster::leader::LEADER;
 use crate::records::state::Controller;
@@ -60,6 +62,7 @@ fn start(controller: &Controller, loops: &Loops, term: &Term) -> std::io::Result
     loops.start(&controller, Loop::Trash, trash::periodic())?;
     loops.start(&controller, Loop::Slots, datastores::periodic())?;
     loops.start(&controller, Loop::Stack, stack::periodic())?;
+    loops.start(&controller, Loop::Layers, layer_copies::periodic(&controller)?)?;
     let others = [
         ("promotions", standbys::promote as fn(&Controller)),
         ("standbys", standbys::tend),

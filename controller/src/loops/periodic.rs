@@ -33,6 +33,8 @@ pub enum Loop {
     Slots,
     /// Looks for updates, and starts those of a window.
     Stack,
+    /// Copies stack layers to a second host.
+    Layers,
 }
 
 /// The cause of a pass.

@@ -42,7 +42,9 @@ pub const APP_LOG: Endpoint<(), Lines<LogMessage>> = Endpoint::get("/host/apps/:
 /// `distribution` (default: the host's), `replaces`, the digest of a layer whose distribution release it must
 /// match, and `app`, against whose limit a new layer of packages counts.
 pub const STACK: Endpoint<(), Lines<StackProgress>> = Endpoint::post("/host/stack/:layer");
-/// A stack layer that this host or another has, by its digest.
+/// The digests of the stack layers that this host has.
+pub const STACK_LIST: Endpoint<(), std::collections::BTreeSet<Digest>> = Endpoint::get("/host/stack");
+/// A stack layer that this host or another has, by its digest. This host then has it too.
 pub const STACK_LAYER: Endpoint<(), StackLayer> = Endpoint::get("/host/stack/:layer");
 /// Download a stack layer as a tar, by its digest or directory name. Hosts copy layers from one another this way.
 pub const STACK_FILES: Endpoint<(), Raw> = Endpoint::get("/host/stack/:layer/files");

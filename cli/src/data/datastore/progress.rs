@@ -47,10 +47,15 @@ pub(super) fn members(status: &DatastoreStatus, age: Age) -> Vec<Vec<String>> {
         let waits_for = report.and_then(|report| Some(format!("waits for {}", report.waits_for.as_ref()?)));
         let backlog = report.and_then(|report| Some(format!("needs {}", report.backlog_text()?)));
         let unchecked = report.and_then(unchecked);
+        // A new datastore's members may take minutes. Those of any other should not.
+        let start = match age {
+            Age::New => STARTING.to_owned(),
+            Age::Existing => format!("{STARTING}; `slipway ps --app {}` shows any error", view.wanted.name),
+        };
         let notes = [
             seat.leaving.then_some("leaving"),
             report.filter(|report| report.full).map(|_| "disk nearly full"),
-            starting.contains(number).then_some(STARTING),
+            starting.contains(number).then_some(start.as_str()),
             trouble,
             report.filter(|report| report.damaged).map(|_| "has found damage in its data"),
             unchecked.as_deref(),

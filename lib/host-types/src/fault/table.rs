@@ -225,7 +225,8 @@ around_findings! {{
         LayerFailed = "layer_failed", LayerFailed,
             "The layer could not be downloaded, unpacked or built. For a stack layer, the message names its build log; the usual cause is an unreachable package source.",
             ["fix the cause in the message, and deploy again; `slipway host log` on the job's host shows details",
-             "for a stack layer, check that the host can reach Debian's archive, conda-forge and PyPI; docs/stack.md lists the mirror settings"];
+             "for a stack layer, check that the host can reach Debian's archive, conda-forge and PyPI; docs/stack.md lists the mirror settings",
+             "if a stack layer is not found because all hosts that had it are lost, `slipway stack rebase` gives an app new layers, and `slipway pg upgrade`, `slipway redis upgrade` or `slipway mysql upgrade` a datastore"];
         /// A value is encrypted with a key that the host does not have.
         SecretKeyMissing = "secret_key_missing", SecretKeyMissing,
             "Hosts get the cluster's encryption keys from one another, and no reachable host has this key.",
