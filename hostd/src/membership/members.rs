@@ -22,7 +22,7 @@ use stdx::IntoTree as _;
 use store_client::table::{Row, TableEvent};
 use store_client::{Pending, StoreClient};
 use types::HostId;
-use types::host::Host;
+use types::host::{Host, HostState};
 
 use crate::config::Config;
 use crate::core::membership::recovery::Contact;
@@ -224,7 +224,10 @@ impl Members {
         let state = self.state();
         let peer = |host: &Host| {
             let gateway = format!("{}:{}", host.address, host.port?);
-            Some((host.id.clone(), Peer { gateway, is_present: state.roster().present.contains(&host.id) }))
+            // An upload waits for a second copy, which a drained host would never take.
+            let is_drained = host.state == HostState::Draining && !host.restarting;
+            let lacks = if is_drained { vec![api::blobs::SERVICE] } else { Vec::new() };
+            Some((host.id.clone(), Peer { gateway, is_present: state.roster().present.contains(&host.id), lacks }))
         };
         state.others().filter_map(peer).into_map()
     }

@@ -56,6 +56,8 @@ pub struct Peer {
     pub gateway: String,
     /// Whether it is believed to be up. Hosts that are down are tried last.
     pub is_present: bool,
+    /// The services that it is not meant to run. They get no socket for this host, so that no client waits for them.
+    pub lacks: Vec<&'static str>,
 }
 
 /// The destination of a socket.
@@ -144,26 +146,30 @@ impl PeerProxy {
     /// If a socket cannot be created; the other hosts still get theirs.
     pub fn set_peers(&self, peers: BTreeMap<HostId, Peer>) -> io::Result<()> {
         let mut state = self.shared.state();
-        let gone =
-            |destination: &Destination| matches!(destination, Destination::Host(host, _) if !peers.contains_key(host));
-        let closed: Vec<u64> =
-            state.sockets.iter().filter(|(_, socket)| gone(&socket.destination)).map(|(number, _)| *number).collect();
+        let mut wanted = BTreeMap::new();
+        for (host, peer) in &peers {
+            wanted.insert((host.clone(), HOST.to_owned()), paths::host_socket_of(&self.shared.run_dir, host));
+            for name in self.shared.by_host.iter().filter(|name| !peer.lacks.contains(&name.as_str())) {
+                wanted
+                    .insert((host.clone(), service(name)), paths::service_socket_at(&self.shared.run_dir, name, host));
+            }
+        }
+        state.peers = peers;
+        let mut closed = Vec::new();
+        for (number, socket) in &state.sockets {
+            if let Destination::Host(host, target) = &socket.destination
+                && wanted.remove(&(host.clone(), target.clone())).is_none()
+            {
+                closed.push(*number);
+            }
+        }
         for socket in closed.iter().filter_map(|number| state.sockets.remove(number)) {
             let _ = self.shared.epoll.delete(&socket.listener);
             socket.name.remove();
         }
-        let new: Vec<HostId> = peers.keys().filter(|host| !state.peers.contains_key(*host)).cloned().collect();
-        state.peers = peers;
         let mut done = Ok(());
-        for host in new {
-            let own = paths::host_socket_of(&self.shared.run_dir, &host);
-            let services = self.shared.by_host.iter().map(|name| {
-                let socket = paths::service_socket_at(&self.shared.run_dir, name, &host);
-                (socket, service(name))
-            });
-            for (socket, target) in std::iter::once((own, HOST.to_owned())).chain(services) {
-                done = done.and(self.shared.offer(&mut state, &socket, Destination::Host(host.clone(), target)));
-            }
+        for ((host, target), socket) in wanted {
+            done = done.and(self.shared.offer(&mut state, &socket, Destination::Host(host, target)));
         }
         done
     }

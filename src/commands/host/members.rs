@@ -156,6 +156,29 @@ fn await_voters(config: &Config, host: &str) -> Result<()> {
     bail!(error.hint("try again when `slipway status` no longer says so, or add --force"))
 }
 
+/// Removes a host's member from the store. Of two hosts only one votes, so this host may have to take over first.
+fn leave_store(config: &Config, host: &str) -> Result<()> {
+    let client = Client::socket(&api::paths::store_socket(&config.run_dir));
+    let members = maintenance::members(&client)?.members;
+    let has_other_voter = members.iter().any(|member| !member.is_learner && member.name != host);
+    if !has_other_voter && let Some(own) = members.iter().find(|member| member.name == config.host.as_str()) {
+        // A member is promoted only at a moment when it has the whole log.
+        let mut promoted = Ok(());
+        os::clock::wait_for(PROMOTION_WAIT, || {
+            promoted = maintenance::promote(&client, own.id).map(drop);
+            promoted.is_ok().then_some(())
+        });
+        if let Err(error) = promoted {
+            let text = format!("{host} has the only vote in the store, and {} cannot take it over: {error}", own.name);
+            bail!(Fault::QuorumAtRisk.error(text).hint("try again when `slipway store status` shows no lag"));
+        }
+    }
+    for member in members.iter().filter(|member| member.name == host) {
+        let _ = maintenance::remove(&client, member.id)?;
+    }
+    Ok(())
+}
+
 /// Removes a host permanently.
 pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent) -> Result<()> {
     let store = store(config);
@@ -185,7 +208,7 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
         bail!(error.hint("`slipway volume failover NAME` starts their jobs on it"));
     }
     let mut snapshots =
-        Vec::from_iter(volumes.iter().filter(|held| held.member.is_none()).map(|held| held.name.clone()));
+        Vec::from_iter(volumes.iter().filter(|held| !held.is_of_datastore).map(|held| held.name.clone()));
     if !is_here {
         snapshots.extend(holdings::promoted_from(&store, host)?);
     }
@@ -196,7 +219,7 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
             lost.push(format!("the standby of {}, whose volume is on the silent {}", standby.name(), standby.from));
         }
     }
-    let loses = |is_member: bool| volumes.iter().any(|held| held.member.is_some() == is_member && !has_copy(&held));
+    let loses = |is_member: bool| volumes.iter().any(|held| held.is_of_datastore == is_member && !has_copy(&held));
     let (loses_member, loses_volume) = (loses(true), loses(false));
     // The volumes of one item in the trash share its name.
     lost.dedup();
@@ -219,11 +242,7 @@ pub(super) fn remove(config: &Config, host: &str, force: bool, consent: Consent)
     }
     // First, since it may be refused: without this member the store might have no quorum.
     if config.store.is_none() {
-        let client = Client::socket(&api::paths::store_socket(&config.run_dir));
-        let members = maintenance::members(&client)?.members;
-        for member in members.iter().filter(|member| member.name == host) {
-            let _ = maintenance::remove(&client, member.id)?;
-        }
+        leave_store(config, host)?;
     }
     // The records of its volumes stay, so that their jobs do not start on empty ones.
     let mut txn = Txn::new().delete(&trust::HOSTS.key(&[host])).delete(&HOSTS.key(&[host]));

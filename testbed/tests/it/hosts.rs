@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use testbed::Hosts;
 use testbed::cluster::{AfterCut, Cluster, Options};
 use testbed::scenario::hostile::scan;
 use testbed::scenario::hosts::soak::{self, Fault};
 use testbed::scenario::rollouts::deploys::release_app;
+use testbed::{App, Hosts};
 use types::encryption::EncryptionState;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -208,6 +208,45 @@ fn cluster_lets_a_host_go_and_not_come_back() {
     let list = hosts.hosts[0].json(&["host", "list"]);
     assert_eq!(list.as_array().unwrap().len(), 2, "{list}");
     let _ = hosts.hosts[0].slipway(&["apps"]).ok();
+}
+
+#[test]
+fn cluster_moves_from_its_only_host_to_another() {
+    let mut hosts = Hosts::start(1);
+    let app = App::from_files(&hosts.hosts[0], "site", &[("index.html", "one\n")]);
+    app.deploy(&[]);
+    drop(app);
+    hosts.add();
+    let (old, new) = (hosts.name(0), &hosts.hosts[1]);
+    let _ = new.slipway(&["host", "drain", &old]).ok();
+    new.make_key();
+    // Its slug can have no second copy.
+    App::from_files(new, "other", &[("index.html", "two\n")]).deploy(&[]);
+    let _ = new.slipway(&["host", "remove", &old]).ok();
+    hosts.unplug(0);
+    let new = &hosts.hosts[1];
+    let _ = new.slipway(&["restart", "--app", "site"]).ok();
+    assert_eq!([new.get("site").unwrap().body, new.get("other").unwrap().body], ["one\n", "two\n"]);
+}
+
+#[test]
+fn cluster_keeps_each_used_stack_layer_on_two_hosts() {
+    let with = |layers| Options { layers: Some(layers), has_real_layers: true, ..Options::default() };
+    let hosts = Hosts::start_with(&[with(&["run", "git", "static"]), with(&["run", "git"]), with(&["run", "git"])]);
+    let first = &hosts.hosts[0];
+    for place in 1..3 {
+        let _ = first.slipway(&["host", "drain", &hosts.name(place)]).ok();
+    }
+    App::from_files(first, "site", &[("index.html", "one\n")]).deploy(&[]);
+    let copies = || {
+        let has_nginx = |host: &&Cluster| host.inside("ls", &[host.path("data/stack").to_str().unwrap()]).ok();
+        hosts.hosts.iter().filter(|host| has_nginx(host).contains("static-")).count()
+    };
+    assert_eq!(copies(), 1);
+    for place in 1..3 {
+        let _ = first.slipway(&["host", "undrain", &hosts.name(place)]).ok();
+    }
+    testkit::wait_until("a second copy", SOON, || (copies() == 2).then_some(()));
 }
 
 #[test]
