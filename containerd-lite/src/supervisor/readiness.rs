@@ -122,7 +122,10 @@ fn peer(store: &StoreClient, last: &LastAnswers, spec: &JobSpec) -> Option<Peer>
         let last = last.lock().unwrap_or_else(PoisonError::into_inner).remove(service);
         return match last.filter(|(.., at)| os::clock::now().since(*at) < LAST_ANSWER_KEPT) {
             Some((release, visit, _)) => Some(Peer { visit, release: relation(&release) }),
-            None => sleeping_peer(store, spec, request),
+            None => sleeping_peer(store, spec, request).or_else(|| {
+                let answer = request.usual_answer?;
+                Some(Peer { visit: answer.into(), release: PeerRelease::Same })
+            }),
         };
     };
     let address = instance.address.parse().ok()?;

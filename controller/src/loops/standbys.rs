@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::cell::{HOSTS, PRESENCE, VOLUMES};
+use api::cell::{HOSTS, PRESENCE, Presence, VOLUMES};
 use api::host::{JobLayers, LAYERS_FETCH};
 use api::objects::APPS;
 use api::standbys::{LEASE_TTL, STANDBYS, Standby, VOLUME_LEASES};
@@ -13,7 +13,7 @@ use store_client::StoreClient;
 use store_client::table::Row;
 use types::host::{Host, HostState};
 use types::reservation::Work;
-use types::{ApiError, Fault, HostId, VolumeName};
+use types::{ApiError, HostId, VolumeName};
 
 use super::failures::Failures;
 use super::periodic::IDLE_INTERVAL;
@@ -254,9 +254,8 @@ pub(crate) fn tend(controller: &Controller) {
 
 /// The hosts that start no job for lack of space.
 fn full_hosts(store: &StoreClient) -> Result<BTreeSet<HostId>, ApiError> {
-    let is_full = |reason: &str| matches!(Fault::stamped(reason), Some(Fault::DiskFull | Fault::InodesExhausted));
     let present = PRESENCE.list(store, &[])?.0.into_iter().map(|row| row.value);
-    Ok(present.filter(|one| one.unfit.as_deref().is_some_and(is_full)).map(|one| one.host).collect())
+    Ok(present.filter(Presence::has_full_disk).map(|one| one.host).collect())
 }
 
 /// Move volumes whose host is full to their copy, if their jobs are down. It loses nothing, as `volume failover` does with a live source.

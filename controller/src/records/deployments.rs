@@ -12,6 +12,7 @@ use stdx::IntoTree as _;
 use store_client::{Repeat, StoreClient, Txn};
 use types::app::{App, Artifact, Deployment, Event, Release};
 use types::job::{CheckKind, HealthCheck};
+use types::readiness::Answer;
 use types::{ApiError, AppId, DeploymentId, ProcessType, ReleaseId, ServiceName};
 
 use crate::records::change::{Change, json, now_text};
@@ -43,6 +44,23 @@ pub(crate) fn latest(store: &StoreClient, app: &AppId) -> Result<Option<Deployme
     let listed = APP_DEPLOYMENTS.list(store, &[app.as_str()])?.0.into_iter().max_by_key(|row| row.created);
     let Some(id) = listed.as_ref().and_then(|row| row.id.rsplit('/').next()) else { return Ok(None) };
     Ok(DEPLOYMENTS.get(store, &[id])?.map(|row| row.value))
+}
+
+/// The answers with which the process types of a release last came up in a deployment.
+pub(crate) fn answers(
+    store: &StoreClient,
+    app: &AppId,
+    release: &ReleaseId,
+) -> Result<BTreeMap<ProcessType, Answer>, ApiError> {
+    let mut listed = APP_DEPLOYMENTS.list(store, &[app.as_str()])?.0;
+    listed.sort_by_key(|row| std::cmp::Reverse(row.created));
+    for id in listed.iter().filter_map(|row| row.id.rsplit('/').next()) {
+        let Some(deployment) = DEPLOYMENTS.get(store, &[id])?.map(|row| row.value) else { continue };
+        if deployment.new_release == *release && !deployment.progress.answers.is_empty() {
+            return Ok(deployment.progress.answers);
+        }
+    }
+    Ok(BTreeMap::new())
 }
 
 /// An app's deployments, newest first.

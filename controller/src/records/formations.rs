@@ -18,7 +18,7 @@ use types::{ApiError, ProcessType, ServiceName};
 use crate::records::change::{Change, json, now_text};
 use crate::records::jobs::template;
 use crate::records::state::Controller;
-use crate::records::{flynn, routes};
+use crate::records::{deployments, flynn, routes};
 
 pub(crate) type Counts = BTreeMap<ProcessType, u32>;
 
@@ -48,7 +48,7 @@ pub(crate) fn put_spec(
     spec: &FormationSpec,
 ) -> Result<Change, ApiError> {
     let id = [app.id.as_str(), release.id.as_str()];
-    let spec = &with_routes(store, app, spec.clone())?;
+    let spec = &with_usual_answers(store, app, with_routes(store, app, spec.clone())?)?;
     let before = FORMATIONS.get(store, &id)?.and_then(|row| row.value.created_at.or(row.value.updated_at));
     let formation = Formation {
         app: app.id.clone(),
@@ -92,6 +92,28 @@ pub(crate) fn compare_with_old(spec: &mut FormationSpec, deployment: &Deployment
             request.earlier_answer = deployment.progress.earlier_answers.get(kind).copied();
         }
     }
+}
+
+/// Tell the jobs that can wake how their release answers, since they find no other job to ask. Without that, a job whose home page
+/// always answers 503 counts as still starting, for longer than a router holds a request.
+fn with_usual_answers(store: &StoreClient, app: &App, mut spec: FormationSpec) -> Result<FormationSpec, ApiError> {
+    let mut requests = Vec::new();
+    for (kind, want) in &mut spec.processes {
+        let can_wake = app.preview.is_some() || app.wake.contains_key(kind);
+        if let Some(request) = want.template.spec.service.as_mut().and_then(|service| service.first_request.as_mut())
+            && can_wake
+            && want.count > 0
+        {
+            requests.push((kind, request));
+        }
+    }
+    if !requests.is_empty() {
+        let answers = deployments::answers(store, &app.id, &spec.release)?;
+        for (kind, request) in requests {
+            request.usual_answer = answers.get(kind).copied();
+        }
+    }
+    Ok(spec)
 }
 
 /// Address the first requests of new jobs as visitors do. The app's own domains come first, since it may accept no other name.

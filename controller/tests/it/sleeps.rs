@@ -126,10 +126,20 @@ fn new_release_of_a_sleeping_app_is_compared_with_the_answer_that_it_came_up_wit
     world.ended(&world.deploy("blog", &first).unwrap());
     scale(&world, &first, "web", 0, 60).unwrap();
     wait_until("nothing runs", LIMIT, || world.jobs("blog").is_empty().then_some(()));
+    let request_of = |release: &Release| {
+        wait_until("a job of the release", LIMIT, || {
+            let mut specs = api::cell::CLAIMS.select(&world.store, |row| Some(row.value.spec)).unwrap().into_iter();
+            specs.find(|spec| spec.release.as_ref() == Some(&release.id))?.service?.first_request
+        })
+    };
+
+    // A job that wakes is compared with that answer too.
+    scale(&world, &first, "web", 1, 60).unwrap();
+    assert_eq!(request_of(&first).usual_answer, Some(Answer::Status(200)));
+    scale(&world, &first, "web", 0, 60).unwrap();
+    wait_until("nothing runs", LIMIT, || world.jobs("blog").is_empty().then_some(()));
+
     world.deploy("blog", &second).unwrap();
-    let request = wait_until("the new job", LIMIT, || {
-        let mut specs = api::cell::CLAIMS.select(&world.store, |row| Some(row.value.spec)).unwrap().into_iter();
-        specs.find(|spec| spec.release.as_ref() == Some(&second.id))?.service?.first_request
-    });
+    let request = request_of(&second);
     assert_eq!((request.replaces, request.earlier_answer), (Some(first.id), Some(Answer::Status(200))));
 }

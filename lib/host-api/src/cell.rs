@@ -11,7 +11,7 @@ use host_types::host::{Claim, EndedJob, Host, HostState, HostTimeouts, Ledger};
 use host_types::job::JobStatus;
 use host_types::reservation::Reservations;
 use host_types::scheduling::{Assignment, Choice};
-use host_types::{AppId, HostId, JobId};
+use host_types::{AppId, Fault, HostId, JobId};
 use serde::{Deserialize, Serialize};
 use store_client::table::{SmallTable, Table};
 use store_client::{StoreClient, StoreError};
@@ -79,6 +79,14 @@ pub struct Presence {
     /// Whether its version compares a standby's copy when the source asks for that.
     #[serde(default)]
     pub has_comparisons: bool,
+}
+
+impl Presence {
+    /// Whether the host starts no job for lack of disk space or inodes.
+    #[must_use]
+    pub fn has_full_disk(&self) -> bool {
+        matches!(self.unfit.as_deref().and_then(Fault::stamped), Some(Fault::DiskFull | Fault::InodesExhausted))
+    }
 }
 
 /// The hosts among `present` to choose from for new work. Unfit hosts are included only if all are unfit: such a host

@@ -28,6 +28,9 @@ pub struct FirstRequest {
     /// The answer with which that release came up, if it sleeps and so has no job to be compared with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_answer: Option<Answer>,
+    /// The answer with which this release came up at its deployment, if its jobs sleep. A job that wakes need not improve on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usual_answer: Option<Answer>,
     /// Whether the job is up even if it answers worse than another release.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub accepts_worse: bool,

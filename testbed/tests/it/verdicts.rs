@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use api::controller as endpoints;
-use testbed::cluster::Options;
+use testbed::cluster::{HTTP_PORT, Options};
+use testbed::http::Connection;
 use testbed::scenario::pg::{self, Database};
 use testbed::scenario::previews::forge::{Forge, REPOSITORY};
 use testbed::shared::Shared;
@@ -161,6 +162,39 @@ fn cluster_restart_does_not_keep_a_broken_release() {
     let again = app.slipway_here(&["rollback", "v2", "--accept-worse"]);
     assert!(again.code == 0 && again.stderr.contains("warning: the verdict on v2 was rolled back"), "{again}");
     assert!(app.slipway_here(&["deployments", "show", "--wait"]).ok().contains("had no watch"));
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_release_is_not_blamed_for_a_full_disk() {
+    let cluster = &Cluster::start(Options { disk_bytes: Some(4_200 << 20), ..Options::default() });
+    let app = shop(cluster, "shop");
+    let _ = app.slipway_here(&["deployments", "set", "watch=70s"]).ok();
+    let traffic = visit(cluster, "shop", 5);
+    await_requests(&traffic, 75);
+    let _ = app.slipway_here(&["env", "set", "FAULT=500:late"]).ok();
+    // It leaves less than the host's reserve, but enough for the store to record a rollback.
+    let fill = "fallocate -l $(($(df -B1 --output=avail $0 | tail -1) - 100000000)) $0/filler";
+    let _ = cluster.inside("sh", &["-c", fill, cluster.path("data").to_str().unwrap()]).ok();
+    let verdict = app.slipway_here(&["deployments", "show", "--wait"]).ok();
+    assert!(verdict.contains("not judged") && verdict.contains("disk space on "), "{verdict}");
+    assert!(traffic.stop().failures.len() > 100, "the release has failed for long enough to be rolled back");
+}
+
+#[test]
+#[ignore = "slow: `script/test --all` runs it"]
+fn cluster_app_whose_home_page_is_always_unavailable_wakes() {
+    let mut cluster = single_host();
+    let app = App::from_files(&cluster, "shop", &FILES);
+    let _ = app.slipway_here(&["env", "set", "FAULT=503:redirected"]).ok();
+    app.deploy(&[]);
+    let _ = app.slipway_here(&["scale", "web=0", "--wake"]).ok();
+    drop(app);
+    // The host forgets the last answer of the job that has stopped.
+    cluster.kill_daemon();
+    cluster.boot();
+    let mut connection = Connection::open(&cluster.net, HTTP_PORT, Duration::from_secs(60)).unwrap();
+    assert_eq!(connection.get("shop.slipway.localhost", "/cart").unwrap().status, 200);
 }
 
 #[test]

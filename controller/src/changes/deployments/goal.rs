@@ -44,12 +44,11 @@ pub(super) fn set(
     let sleeps = |kind: &ProcessType| {
         app.wake.contains_key(kind) && deployment.old_processes.get(kind).is_none_or(|count| *count == 0)
     };
-    if deployment.progress.compares && app.wake.keys().any(sleeps) {
-        let is_of_old = |earlier: &Deployment| {
-            Some(&earlier.new_release) == deployment.old_release.as_ref() && !earlier.progress.answers.is_empty()
-        };
-        let earlier = deployments::of_app(controller, app)?.into_iter().find(is_of_old);
-        let answers = earlier.into_iter().flat_map(|earlier| earlier.progress.answers);
+    if let Some(old) = &old
+        && deployment.progress.compares
+        && app.wake.keys().any(sleeps)
+    {
+        let answers = deployments::answers(&controller.store, &app.id, &old.id)?.into_iter();
         deployment.progress.earlier_answers = answers.filter(|(kind, _)| sleeps(kind)).into_map();
     }
     if deployment.rollout.accept_worse && verdicts::was_rolled_back(controller, app, release)? {

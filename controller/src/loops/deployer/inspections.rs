@@ -141,6 +141,9 @@ impl Inspections {
         for (id, found) in survey.0 {
             let Some(inspection) = self.all.get_mut(&id) else { continue };
             let mut outage = inspection.outage(mirror, &found.links);
+            if let Some(host) = mirror.full_host(&inspection.record) {
+                outage = Some(format!("disk space on {host}"));
+            }
             // The release command of its successor may lock or change its tables.
             if migrating.get(&inspection.record.app).is_some_and(|successor| *successor != id) {
                 outage = Some("the schema that it expects".to_owned());

@@ -4,7 +4,7 @@ use controller_core::verdict::ServingJob;
 use types::app::Deployment;
 use types::host::Claim;
 use types::job::{JobState, JobStatus};
-use types::{AppId, AppName};
+use types::{AppId, AppName, HostId};
 
 use super::Mirror;
 
@@ -43,6 +43,12 @@ impl Mirror {
             }
         }
         None
+    }
+
+    /// A host with a full disk on which a deployment's new release has a job.
+    pub(crate) fn full_host<'a>(&'a self, record: &'a Deployment) -> Option<&'a HostId> {
+        let is_full = |host: &&HostId| self.presence.get(host.as_str()).is_some_and(|row| row.value.has_full_disk());
+        self.new_jobs(record).map(|(claim, _)| &claim.host).find(is_full)
     }
 
     /// Whether a job of an app is paused.
