@@ -56,6 +56,9 @@ impl GrantFlags {
     /// The role and the apps to request.
     pub(crate) fn resolve(&self, context: &Context) -> Result<(Role, Vec<String>)> {
         let apps = context.scope(self.apps.clone());
+        if apps.iter().any(|scope| scope.starts_with(api::users::PROJECT_SCOPE)) {
+            term::note("this covers the project's present apps; after a new or renamed service, create it again");
+        }
         if self.role.is_some() || !context.is_remote()? {
             return Ok((self.role.unwrap_or_default(), apps));
         }

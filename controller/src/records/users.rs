@@ -176,8 +176,11 @@ impl Access {
 
     /// The roles with the apps that their scopes have now.
     pub(crate) fn grant(&self, store: &StoreClient) -> Result<Grant, ApiError> {
-        let grants = self.roles.iter().map(|(binding, _)| scopes::grant(store, binding));
-        Ok(Grant::union(grants.collect::<Result<Vec<_>, _>>()?))
+        let mut grants = Vec::new();
+        for (binding, _) in &self.roles {
+            grants.extend([scopes::grant(store, binding)?, scopes::grant_in_trash(store, binding)?]);
+        }
+        Ok(Grant::union(grants))
     }
 }
 

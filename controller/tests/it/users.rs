@@ -227,6 +227,15 @@ fn role_for_a_project_or_an_environment_covers_its_later_apps() {
     member("shop-two-web", "shop-two", None);
     let roles = ["shop-web", "shop-staging-api", "shop-two-web", "other"].map(|app| role_for(world, &kim, app));
     assert_eq!(roles, [Some(Role::AppRead), Some(Role::AppAdmin), None, None]);
+
+    // The role outlasts the last app of its environment, for as long as that is in the trash.
+    for app in ["shop-web", "shop-two-web", "shop-staging-web", "shop-staging-api"] {
+        world.client.call(&endpoints::APP_DELETE, &[app], &()).unwrap();
+    }
+    let entries = kim.call(&endpoints::TRASH, &[], &()).unwrap();
+    assert_eq!(Vec::from_iter(entries.iter().map(|one| one.name.as_str())), ["shop-staging-api", "shop-staging-web"]);
+    send(&kim, &format!("POST /trash/{}/undelete", entries[0].id), &json!({})).unwrap();
+    assert_eq!(role_for(world, &kim, "shop-staging-api"), Some(Role::AppAdmin));
 }
 
 #[test]

@@ -45,11 +45,13 @@ pub const PREVIEWS: Index<App> = Index::new("objects/index/previews/", |app| {
 });
 
 /// Apps by the [`project_key`] of their Compose project, and those of a named environment also by its [`environments_key`].
-pub const PROJECT_APPS: Index<App> = Index::new("objects/index/project-apps/", |app| {
+pub const PROJECT_APPS: Index<App> = Index::new("objects/index/project-apps/", project_keys);
+
+fn project_keys(app: &App) -> Vec<String> {
     let Some(name) = app.meta.get(META_PROJECT) else { return Vec::new() };
     let base = Some(base_name(name, app.meta.get(META_ENVIRONMENT).map(String::as_str))).filter(|base| base != name);
     base.map(environments_key).into_iter().chain([project_key(name)]).collect()
-});
+}
 
 /// Protected apps, under [`NO_APP`].
 pub const PROTECTED_APPS: Index<App> =
@@ -111,10 +113,11 @@ pub const SINKS_BY_APP: Index<Sink> = Index::new("objects/index/app-sinks/", |si
 pub const DESTINATIONS_BY_ID: Index<crate::alerts::DestinationRecord> =
     Index::new("objects/index/destinations/", |record| vec![record.id.clone()]);
 
-/// Records of the trash by the ids of their owners and of their resource.
+/// Records of the trash by the ids of their owners and of their resource. A deleted app is also under its keys of [`PROJECT_APPS`].
 pub const TRASH_BY_OBJECT: Index<TrashRecord> = Index::new("objects/index/object-trash/", |record| {
     let resource = record.resource.iter().map(|resource| resource.id.to_string());
-    record.owners.iter().map(|app| app.id.to_string()).chain(resource).collect()
+    let projects = record.app.iter().flat_map(|deleted| project_keys(&deleted.app));
+    record.owners.iter().map(|app| app.id.to_string()).chain(resource).chain(projects).collect()
 });
 
 /// The first part of the keys of [`LARGE_EVENTS`].

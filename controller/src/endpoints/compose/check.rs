@@ -250,9 +250,13 @@ pub(super) fn role(call: &Call, cluster: &Cluster, role: Role) -> Result<(), Api
                 call.param(0),
                 call.by().name
             ));
-            return Err(
-                error.hint(format!("this needs the role {role} for all of its apps; for a project of your own, choose another name with --project-name"))
-            );
+            let is_member = cluster.members.values().any(|member| call.by().grant.allows(Role::AppRead, &member.app));
+            let advice = if is_member && call.by().origin.credential.is_some() {
+                "a token or a key lacks the services that were added after it, so create a new one with --for project:NAME"
+            } else {
+                "for a project of your own, choose another name with --project-name"
+            };
+            return Err(error.hint(format!("this needs the role {role} for all of its apps; {advice}")));
         }
         permissions::check(call.by(), role, app, app.name.as_str())?;
     }

@@ -1,7 +1,7 @@
 //! The scopes of roles: all apps, one app, a project or one of its environments.
 
-use api::indexes::{PROJECT_APPS, environments_key, project_key};
-use api::objects::APPS;
+use api::indexes::{PROJECT_APPS, TRASH_BY_OBJECT, environments_key, project_key};
+use api::objects::{APPS, TRASH};
 use api::users::{Binding, PROJECT_SCOPE, Scope};
 use store_client::StoreClient;
 use types::ApiError;
@@ -19,13 +19,24 @@ const PRODUCTION: &str = "production";
 /// The apps of a project, in one environment or in all. Its previews follow from them.
 fn of_project(store: &StoreClient, name: &str, environment: Option<&str>) -> Result<Vec<App>, ApiError> {
     let rows = Lookup::new(store, &APPS, &PROJECT_APPS)?.rows(&[project_key(name), environments_key(name)])?;
-    let is_member = |app: &App| {
-        let project = app.meta.get(META_PROJECT).map_or("", String::as_str);
-        let named = app.meta.get(META_ENVIRONMENT).map(String::as_str);
-        let own = if project == name { Some(PRODUCTION) } else { named.filter(|_| base_name(project, named) == name) };
-        own.is_some() && (environment.is_none() || environment == own)
-    };
-    Ok(rows.into_iter().map(|row| row.value).filter(is_member).collect())
+    Ok(rows.into_iter().map(|row| row.value).filter(|app| is_member(app, name, environment)).collect())
+}
+
+fn is_member(app: &App, name: &str, environment: Option<&str>) -> bool {
+    let project = app.meta.get(META_PROJECT).map_or("", String::as_str);
+    let named = app.meta.get(META_ENVIRONMENT).map(String::as_str);
+    let own = if project == name { Some(PRODUCTION) } else { named.filter(|_| base_name(project, named) == name) };
+    own.is_some() && (environment.is_none() || environment == own)
+}
+
+/// A role for a project with its apps in the trash, so that those who could delete one can bring it back. Empty for other scopes,
+/// which keep such apps anyway.
+pub(crate) fn grant_in_trash(store: &StoreClient, binding: &Binding) -> Result<Grant, ApiError> {
+    let Scope::Project { name, environment } = &binding.scope else { return Ok(Grant::nothing()) };
+    let rows = Lookup::new(store, &TRASH, &TRASH_BY_OBJECT)?.rows(&[project_key(name), environments_key(name)])?;
+    let deleted = rows.into_iter().filter_map(|row| Some(row.value.app?.app));
+    let members = deleted.filter(|app| is_member(app, name, environment.as_deref()));
+    Ok(Grant::union(members.map(|app| Grant::new(binding.role, [app.id]))))
 }
 
 /// A role with the apps that its scope has now.
