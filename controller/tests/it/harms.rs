@@ -218,3 +218,55 @@ fn no_file_import_or_old_release_leads_into_a_protected_private_app() {
     has(&root.fails("releases delete v2 v1 --app blog"), &["v1 is current"]);
     root.ok("releases delete v2 v3 --app blog");
 }
+
+#[test]
+fn previews_get_more_of_a_protected_projects_data_only_after_a_confirmation() {
+    let cluster = Gallery::new();
+    let world = &cluster.world;
+    crate::sessions::install(world);
+    cluster.import("box:1", &["serve"], &[]);
+    let (root, cli) = (world.cli(), world.cli_as(Role::AppAdmin, &[]));
+    let write = |scrubber: &str, volumes: &str| {
+        let previews = format!("{{fork: true, service: {scrubber}, scrub: 'true'}}");
+        let services = format!("web: {{image: 'box:1'}}, api: {{image: 'box:1', volumes: [{volumes}]}}");
+        let declared = "volumes: {files: {}, records: {}}";
+        cli.write(
+            "compose.yaml",
+            format!("name: shop\nx-slipway: {{previews: {previews}}}\nservices: {{{services}}}\n{declared}"),
+        );
+    };
+    write("web", "'files:/files'");
+    cli.ok("compose up");
+    root.ok("apps protect project:shop");
+    root.ok("user strict on");
+    write("api", "'files:/files'");
+    for command in ["compose up --yes", "previews on --run-in api --app shop --yes"] {
+        has(&cli.fails(command), &["confirmation_required", "previews get a copy of volume files of shop-api"]);
+    }
+    root.ok("previews on --run-in api --app shop --yes");
+    write("api", "'files:/files', 'records:/records'");
+    has(&cli.fails("compose up --yes"), &["confirmation_required", "previews get a copy of the volume records"]);
+    root.ok("apps unprotect project:shop --yes");
+    has(&cli.ok("compose up --dry-run"), &["warning: previews get a copy of the volume records"]);
+}
+
+#[test]
+fn plan_warns_of_a_volume_that_a_service_with_a_builder_stops_mounting() {
+    let cluster = Gallery::new();
+    cluster.import("box:1", &["serve"], &[]);
+    let cli = cluster.world.cli();
+    let write = |volumes: &str| {
+        let service = format!("{{image: 'box:1', x-slipway: {{builder: image}}, volumes: [{volumes}]}}");
+        cli.write("compose.yaml", format!("name: shop\nservices: {{api: {service}}}\nvolumes: {{files: {{}}}}"));
+    };
+    write("'files:/files'");
+    cli.ok("compose up");
+    // As a real host does once the volume has a directory.
+    for row in api::cell::VOLUMES.select(&cluster.world.store, Some).unwrap() {
+        let home = types::cell::VolumeHome { blank: false, ..row.value };
+        api::cell::VOLUMES.put(&cluster.world.store, &[&row.id], &home, None).unwrap();
+    }
+    assert!(!cli.ok("compose up --dry-run").contains("stops mounting"));
+    write("");
+    has(&cli.ok("compose up --dry-run"), &["warning: stops mounting the volume files at /files"]);
+}

@@ -297,6 +297,7 @@ impl<'a> Inputs<'a> {
         meta.insert(META_VARIABLES.into(), Vec::from_iter(variables.keys().map(String::as_str)).join(" "));
         let has_code = is_ready && !artifacts.is_empty();
         let (main, counts) = self.apply(&mut processes, has_code, owned, notes)?;
+        notes.extend(self.unmounted(&Vec::from_iter(processes.values()), true));
         Ok(Target {
             artifact: artifacts.first().cloned().filter(|_| is_ready),
             files: None,

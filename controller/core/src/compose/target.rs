@@ -300,7 +300,7 @@ impl<'a> Inputs<'a> {
             ..ProcessSpec::default()
         };
         volumes::add(self, image, (&mut spec, &mut container), notes)?;
-        notes.extend(self.unmounted(&spec, image.is_some()));
+        notes.extend(self.unmounted(&[&spec], image.is_some()));
         if !serves {
             notes.push("runs once for each new release, and must exit with status 0".into());
         }

@@ -6,6 +6,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use stdx::IntoTree as _;
 use types::app::{Image, ProcessSpec, ProcessVolume};
 use types::compose::{ComposeFilesOrder, ComposeService, ComposeVolume};
 use types::container::Container;
@@ -91,20 +92,22 @@ impl<'a> Inputs<'a> {
         })
     }
 
-    /// Notes on the volumes with data that the current release mounts and `spec` does not. Without the `image`, its volumes are unknown.
-    pub(super) fn unmounted(self, spec: &ProcessSpec, has_image: bool) -> Vec<String> {
-        let current = self.member().and_then(Member::process).into_iter().flat_map(|(_, spec)| &spec.volumes);
+    /// Notes on the volumes with data that the current release mounts and none of `specs` does. Without the image, its volumes are unknown.
+    pub(super) fn unmounted(self, specs: &[&ProcessSpec], has_image: bool) -> Vec<String> {
+        let current = self.current().into_iter().flat_map(|release| release.processes.values());
+        let current = current.flat_map(|spec| &spec.volumes);
         let note = |volume: &ProcessVolume| {
             let name = volume.name.as_ref().filter(|name| !self.is_new(name))?;
             let may_stay = !has_image && name.starts_with(&format!("{ANONYMOUS}-"));
-            let stays = may_stay || spec.volumes.iter().any(|new| new.name.as_ref() == Some(name));
+            let stays =
+                may_stay || specs.iter().flat_map(|spec| &spec.volumes).any(|new| new.name.as_ref() == Some(name));
             let app = &self.cluster.members.get(self.owner(name)).filter(|_| !stays)?.app.name;
             Some(format!(
                 "warning: stops mounting the volume {name} at {}; its data stays in the app {app}",
                 volume.path
             ))
         };
-        current.filter_map(note).collect()
+        Vec::from_iter(current.filter_map(note).into_set())
     }
 
     /// Refuse a mount with which the service would not find the files that its user expects.

@@ -18,9 +18,11 @@ use crate::changes;
 use crate::changes::cluster::proxies;
 use crate::endpoints::apps::links;
 use crate::endpoints::{previews, routes};
+use crate::operations::preview::copies;
 use crate::records::change::Caller;
 use crate::records::change::json;
 use crate::records::harms::Finding;
+use crate::records::lookup::find_app_by_id;
 use crate::records::routes::ports::{check_role, host_ports};
 use crate::records::state::Controller;
 use crate::records::{audience, credentials, flynn, permissions, protection};
@@ -52,6 +54,15 @@ pub(super) fn of_previews(controller: &Controller, app: &App, new: &PreviewSetti
         let old = app.previews.as_deref().cloned().unwrap_or_default();
         if new.source.is_some() && !new.scrub.is_empty() && new.scrub != old.scrub {
             found.push(format!("the role app-preview gets the data that this command leaves: {}", new.scrub));
+        }
+        // Another service's scrub command reaches other data.
+        if let Some(source) = new.source.as_ref().filter(|source| old.source.as_ref() == Some(*source))
+            && new.service != old.service
+            && let Some(source) = find_app_by_id(&controller.store, source)?
+        {
+            let before = copies(controller, app, &source.value, &old)?;
+            let added = copies(controller, app, &source.value, new)?.into_iter().filter(|one| !before.contains(one));
+            found.extend(added.map(|one| format!("previews get a copy of {one}")));
         }
         found.extend(new.inherit.difference(&old.inherit).map(|name| format!("previews get the variable {name}")));
     }

@@ -4,8 +4,9 @@ use controller_core::compose::{Address, Cluster, Item, Member, Plan, ServicePlan
 use controller_core::exposure::Guards;
 use controller_core::validate;
 use rpc_server::serve::Call;
+use stdx::IntoTree as _;
 use types::ApiError;
-use types::app::App;
+use types::app::{App, Release};
 use types::audience::{Admission, AudienceSettings};
 use types::compose::{ComposeAction, ComposeProject, META_PROJECT, RouteSettings};
 use types::route::{Route, RouteKind};
@@ -18,7 +19,7 @@ use crate::records::change::Caller;
 use crate::records::harms::Finding;
 use crate::records::jobs::template::service_name;
 use crate::records::state::Controller;
-use crate::records::{apps, audience, routes, trash};
+use crate::records::{apps, audience, protection, routes, trash};
 
 /// The private apps that a service links to, or whose data its previews fork.
 fn of_other_apps(controller: &Controller, call: &Call, cluster: &Cluster, service: &ServicePlan) -> Findings {
@@ -91,6 +92,14 @@ pub(crate) fn describe(
         if before.is_none() && after.routes.iter().any(|route| Admission::of(route, &after.visitors).visitors.login) {
             with_login.push(service.change.service.clone());
         }
+        for data in newly_copied(cluster, service) {
+            let text = format!("previews get a copy of {data}, as the scrub command leaves it");
+            if protection::protected(&controller.store, std::slice::from_ref(&app))?.is_empty() {
+                service.change.notes.push(format!("warning: {text}"));
+            } else {
+                exposes.push(text);
+            }
+        }
         let warnings = after.ways_around(Some(app.name.as_str())).into_iter().chain(after.closed(app.name.as_str()));
         // Every released client prints the notes.
         service.change.notes.extend(exposes.iter().map(|opening| format!("warning: becomes less private: {opening}")));
@@ -102,6 +111,34 @@ pub(crate) fn describe(
     }
     with_login.iter().try_for_each(|new| check_role((project, cluster), plan, new))?;
     public.iter().try_for_each(|new| check_successor(controller, (project, cluster), plan, new))
+}
+
+/// The volumes and databases that a service gains, if it runs the scrub command of its project's previews. They get all of its data.
+fn newly_copied(cluster: &Cluster, service: &ServicePlan) -> Vec<String> {
+    let name = &service.change.service;
+    let is_scrubber = |home: &&Member| {
+        let settings = home.app.previews.as_deref().filter(|settings| settings.source.as_ref() == Some(&home.app.id));
+        settings.is_some_and(|settings| !settings.scrub.is_empty() && settings.service == *name)
+    };
+    let (Some(_), Some(member)) = (cluster.home().filter(is_scrubber), cluster.members.get(name)) else {
+        return Vec::new();
+    };
+    let volumes = |release: &Release| {
+        release.processes.values().flat_map(|spec| &spec.volumes).filter_map(|volume| volume.name.clone()).into_set()
+    };
+    let before = member.release.as_ref().map(volumes).unwrap_or_default();
+    let mut gained = Vec::new();
+    for (_, step) in &service.steps {
+        match step {
+            Step::Deploy(target) => {
+                let after = volumes(&target.release(items::empty_release(&member.app)));
+                gained.extend(after.difference(&before).map(|volume| format!("the volume {volume}")));
+            }
+            Step::Attach(resource) => gained.push(format!("the database {:.8}", resource.as_str())),
+            _ => {}
+        }
+    }
+    gained
 }
 
 /// The services that leave the files, with their apps.
