@@ -201,6 +201,7 @@ pub(crate) fn resource(context: &Context, args: Resources) -> Result<()> {
                 one_of(all, &providers, &resource).or(Err(error))
             })?;
             let name = format!("{}-{:.8}", provider_of(&providers, &found), found.id.as_str());
+            warn_of_other_variables(context, &controller, &app, &found, &name)?;
             if !yes && providers.iter().any(|one| one.id == found.provider && one.built_in().is_some()) {
                 let doing = format!("removing {name}{} with its backups", purge.adverb());
                 crate::support::input::confirm(&doing, app.name.as_str())?;
@@ -225,6 +226,8 @@ pub(crate) fn resource(context: &Context, args: Resources) -> Result<()> {
         }
         Verb::Detach { resource } => {
             let found = find(&controller, &app, &providers, &resource)?;
+            let name = format!("{}-{:.8}", provider_of(&providers, &found), found.id.as_str());
+            warn_of_other_variables(context, &controller, &app, &found, &name)?;
             attach_or_detach(context, &controller, &app, &found, ResourceAction::Detach)?;
             term::out(&format!("Detached {}; it stays as it is", found.id));
             term::note(&format!("`slipway resource remove {:.8}` removes it once no app has it", found.id.as_str()));
@@ -370,6 +373,24 @@ fn change(
         move_in: None,
     };
     operation::run(context, controller, app, &provider, &new, purge.query())
+}
+
+/// Warn of the variables that lead to the datastore `name`, and that its removal from the app leaves in place.
+fn warn_of_other_variables(
+    context: &Context,
+    controller: &Client,
+    app: &App,
+    resource: &Resource,
+    name: &str,
+) -> Result<()> {
+    let env = context.release(controller, app)?.map(|release| release.env).unwrap_or_default();
+    let host = format!("{name}.internal");
+    let others = env.iter().filter(|(key, value)| value.contains(&host) && resource.env.get(*key) != Some(value));
+    let others = Vec::from_iter(others.map(|(key, _)| key.as_str())).join(", ");
+    if !others.is_empty() {
+        term::note(&format!("warning: these variables lead to {name} too, and will stop working: {others}"));
+    }
+    Ok(())
 }
 
 fn attach_or_detach(

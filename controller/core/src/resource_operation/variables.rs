@@ -74,6 +74,26 @@ impl Edit<'_> {
     }
 }
 
+/// An app's variables with the current login of `resource` in place of an earlier one, which is revoked. A later one stays, since it
+/// is that of a rotation in progress.
+#[must_use]
+pub fn without_revoked_login(env: &Map, resource: &Map) -> Map {
+    let is_earlier = |(name, url): (&String, &String)| {
+        let Some(own) = env.get(name).filter(|own| rotating_database(own) == rotating_database(url)) else {
+            return false;
+        };
+        login_number(own).zip(login_number(url)).is_some_and(|(own, current)| own < current)
+    };
+    let stale: Map =
+        resource.iter().filter(|entry| is_earlier(*entry)).map(|(name, url)| (name.clone(), url.clone())).collect();
+    Edit::Set(&stale).apply(env)
+}
+
+fn login_number(url: &str) -> Option<u32> {
+    rotating_database(url)?;
+    url.split_once("://u")?.1.split(':').next()?.parse().ok()
+}
+
 /// The server and the path of a URL that has one of the numbered logins of a built-in datastore.
 fn rotating_database(url: &str) -> Option<&str> {
     let (login, place) = url.split_once("://")?.1.rsplit_once('@')?;
@@ -187,6 +207,18 @@ mod tests {
         {
             assert_eq!(Edit::Set(&resource).apply(&both(other)), map(&[("URL", new), ("COPY", other)]));
         }
+    }
+
+    #[test]
+    fn only_an_earlier_login_of_the_same_database_is_renewed() {
+        let both = |url| map(&[("URL", url), ("COPY", url)]);
+        let current = "db://u10:b@one.internal:1/app";
+        let resource = map(&[("URL", current)]);
+        assert_eq!(without_revoked_login(&both("db://u9:a@one.internal:1/app"), &resource), both(current));
+        for kept in ["db://u11:c@one.internal:1/app", "db://u1:a@two.internal:1/app", "db://u1:a@elsewhere/app"] {
+            assert_eq!(without_revoked_login(&both(kept), &resource), both(kept));
+        }
+        assert_eq!(without_revoked_login(&Map::new(), &resource), Map::new());
     }
 
     #[test]

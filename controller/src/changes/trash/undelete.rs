@@ -317,7 +317,10 @@ fn stale_variables(controller: &Controller, app: &App, resource: &Resource) -> R
     let differs = current.iter().any(|(name, value)| env.get(name).is_some_and(|own| !is_same(own, value)));
     let id = &resource.id;
     Ok(differs.then(|| {
-        format!("the app's variables differ from those of resource {id}; `slipway resource attach {id}` sets them")
+        format!(
+            "warning: the app's variables differ from those of resource {id}, so its login may be revoked; `slipway resource attach {id} --app {}` sets them",
+            app.name
+        )
     }))
 }
 

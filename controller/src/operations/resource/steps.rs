@@ -2,7 +2,7 @@
 
 use api::controller::OperationRecord;
 use api::objects::RESOURCES;
-use controller_core::resource_operation::variables::Edit;
+use controller_core::resource_operation::variables::{Edit, without_revoked_login};
 use controller_core::resource_operation::{Cause, Step};
 use stdx::IntoTree as _;
 use types::datastore::{Status, View};
@@ -56,7 +56,13 @@ pub(super) fn store_step(controller: &Controller, snapshot: &Snapshot) -> Result
 fn deploy(controller: &Controller, snapshot: &Snapshot, target: &TargetApp) -> Result<Change, ApiError> {
     let mut record = snapshot.record.clone();
     let edit = snapshot.edit();
-    let env = edit.apply(&target.env);
+    let mut env = edit.apply(&target.env);
+    // An app that has missed the rotations of two resources may not start with only one of them renewed.
+    if record.operation.action == ResourceAction::Attach {
+        for other in resources::of_app(&controller.store, &target.app.id)? {
+            env = without_revoked_login(&env, &secrets::open_resource(controller, other.value)?.env);
+        }
+    }
     let changed = env.iter().filter(|(name, value)| target.env.get(*name) != Some(value));
     record.variables.extend(changed.map(|(name, _)| name.clone()));
     let removed = target.env.clone().into_iter().filter(|(name, _)| !env.contains_key(name)).into_map();

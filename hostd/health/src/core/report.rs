@@ -32,6 +32,11 @@ impl Found {
 
     pub(crate) fn next(mut self, next: String) -> Found {
         self.condition.next = next;
+        // The advice names the datastore's first app, for which the admin of another one may have no permission.
+        let subject = &self.condition.subject;
+        if subject.kind == "datastore" && !subject.other_apps.is_empty() && self.condition.next.contains(" --app ") {
+            self.condition.next += "; after --app, you can name any app that uses the datastore";
+        }
         self
     }
 

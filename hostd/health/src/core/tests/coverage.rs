@@ -113,6 +113,8 @@ fn shared_datastore_belongs_to_all_its_apps() {
     let found = Vec::from_iter(check(&seen).found.into_iter().filter(|found| !found.is_effect));
     assert_eq!(found.len(), 2, "{found:#?}");
     assert!(found.iter().all(|found| found.condition.subject.apps().eq([&id(SHOP), &blog])), "{found:#?}");
+    let down = found.iter().find(|found| found.condition.code == Fault::DatastoreNoPrimary).unwrap();
+    assert!(down.condition.next.ends_with("you can name any app that uses the datastore"), "{down:#?}");
 }
 
 #[test]
