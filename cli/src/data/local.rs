@@ -59,5 +59,5 @@ pub(crate) fn dump(context: &Context, which: Option<&str>, args: &[String]) -> R
     }
     let script = ["bash", "-ec", include_str!("local/dump.sh"), "bash"].map(str::to_owned);
     let program = Running::local(local, job).start([&script, args].concat(), false)?;
-    Ok(Some(run::code(run::stay(program.stream, program.early.into_inner(), false)?)))
+    Ok(Some(run::code(run::stay_with(program.stream, program.early.into_inner(), false, run::Input::Closed)?)))
 }

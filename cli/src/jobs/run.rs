@@ -125,16 +125,17 @@ pub(crate) fn run(context: &Context, args: &Run) -> Result<ExitCode> {
         term::note(&format!("next: slipway log --app {} --job {}", app.name, job.id.short()));
         return Ok(ExitCode::SUCCESS);
     }
-    attached(&controller, &app, &request)
+    attached(&controller, &app, &request, Input::Forwarded)
 }
 
 /// Run a job attached to this terminal.
-pub(crate) fn attached(controller: &Client, app: &types::app::App, request: &NewJob) -> Result<ExitCode> {
+pub(crate) fn attached(controller: &Client, app: &types::app::App, request: &NewJob, input: Input) -> Result<ExitCode> {
     // Placing the job, fetching its layers and starting it all happen before the answer.
     let patient = controller.clone().timeout(Some(Duration::from_secs(600)));
     let open = || patient.upgrade(&endpoints::JOB_ATTACH, &[app.id.as_str()], &[], PROTOCOL, request);
     let (stream, early) = end::telling_why(controller, app, &request.id, open)?;
-    let status = stay(stream, early, request.tty).map_err(|error| end::instead(controller, app, &request.id, error))?;
+    let status = stay_with(stream, early, request.tty, input)
+        .map_err(|error| end::instead(controller, app, &request.id, error))?;
     end::explain(controller, app, &request.id, status);
     Ok(code(status))
 }
@@ -160,8 +161,21 @@ pub(crate) fn size() -> (u16, u16) {
 
 /// Stay attached to a program until it ends. Returns its status.
 pub fn stay(stream: LocalStream, early: Vec<u8>, tty: bool) -> Result<u32> {
+    stay_with(stream, early, tty, Input::Forwarded)
+}
+
+/// The standard input of a program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Input {
+    /// This command's.
+    Forwarded,
+    /// None. This command leaves its own unread, for the script that has started it.
+    Closed,
+}
+
+pub(crate) fn stay_with(stream: LocalStream, early: Vec<u8>, tty: bool, input: Input) -> Result<u32> {
     let raw = if tty { Some(terminal::Mode::raw().context("set the terminal to raw mode")?) } else { None };
-    let status = attach(stream, early, tty);
+    let status = attach(stream, early, tty, input);
     drop(raw);
     status
 }
@@ -177,9 +191,15 @@ pub(crate) fn image_artifact(context: &Context, controller: &Client, name: &Refe
 }
 
 /// Copy both ways until the job has ended; gives its exit status.
-fn attach(stream: LocalStream, early: Vec<u8>, tty: bool) -> Result<u32> {
+fn attach(stream: LocalStream, early: Vec<u8>, tty: bool, input: Input) -> Result<u32> {
     let sender = Arc::new(Mutex::new(stream.try_clone().context("share the connection")?));
-    send_input(Arc::clone(&sender))?;
+    match input {
+        Input::Forwarded => send_input(Arc::clone(&sender))?,
+        // The job may have ended already, and its frames say how.
+        Input::Closed => {
+            drop(write_bytes(&mut *sender.lock().unwrap_or_else(PoisonError::into_inner), Stream::Stdin, &[]))
+        }
+    }
     send_signals(sender, stream.try_clone().context("share the connection")?, tty)?;
     let mut input = std::io::Cursor::new(early).chain(stream);
     loop {

@@ -281,7 +281,7 @@ impl<'a> Chosen<'a> {
 
     /// Run a client of the datastore's own version as a job of the app: it can do nothing that the app cannot.
     pub(super) fn client(&self, line: &str, passed: Passed) -> Result<ExitCode> {
-        self.client_on(None, line, passed)
+        self.client_on(None, line, passed, run::Input::Forwarded)
     }
 
     /// Run a client on this artifact, or else on those of the datastore.
@@ -290,6 +290,7 @@ impl<'a> Chosen<'a> {
         artifact: Option<types::ArtifactId>,
         line: &str,
         passed: Passed,
+        input: run::Input,
     ) -> Result<ExitCode> {
         let mut status = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?;
         status.artifacts = artifact.map_or(status.artifacts, |artifact| vec![artifact]);
@@ -311,7 +312,7 @@ impl<'a> Chosen<'a> {
             tty_lines,
             ..NewJob::default()
         };
-        run::attached(&self.controller, &self.app, &request)
+        run::attached(&self.controller, &self.app, &request, input)
     }
 
     pub(super) fn update(&self, image: Option<&image::Reference>) -> Result<()> {

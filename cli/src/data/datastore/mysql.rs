@@ -48,11 +48,13 @@ enum MysqlVerb {
     Any(Box<Verb>),
 }
 
-/// Names the tables whose values a dump rounds, or whose history it leaves out.
+/// Names the tables whose values a dump rounds, and the history and the databases that it leaves out.
 const WARNINGS: &str = r#"mariadb --defaults-file=/tmp/login.cnf --batch --skip-column-names >&2 --execute "
     select concat('warning: a dump keeps six digits of the FLOAT columns in ', group_concat(distinct table_name separator ', '),
         '; a backup keeps all') from information_schema.columns
     where table_schema = 'app' and data_type = 'float' and numeric_scale is null having count(*) > 0;
+    select concat('warning: this dump has only the database app, and not ', group_concat(schema_name separator ', '), '; a backup has all')
+    from information_schema.schemata where left(schema_name, 4) = 'app_' having count(*) > 0;
     select concat('warning: a dump has no history of ', group_concat(table_name separator ', '), '; a backup has it')
     from information_schema.tables where table_schema = 'app' and table_type = 'SYSTEM VERSIONED' having count(*) > 0"
 "#;

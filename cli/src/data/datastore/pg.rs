@@ -119,13 +119,12 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
     let no_terminal = |hint| Fault::Validation.error("a dump is not for a terminal").hint(hint);
     match args.verb.unwrap_or(PgVerb::Any(Verb::Info)) {
         PgVerb::Psql(passed) => return chosen.client(r#"psql -d "$URL""#, passed),
-        PgVerb::Dump(_) if std::io::stdout().is_terminal() => bail!(no_terminal("slipway pg dump > FILE")),
         PgVerb::Restore { at: None, .. } if std::io::stdin().is_terminal() => {
             bail!(no_terminal("slipway pg restore < FILE"))
         }
         PgVerb::Dump(passed) => {
-            chosen.announce("before_dump")?;
-            return chosen.client(r#"pg_dump -d "$URL" --format=custom --no-owner --no-acl"#, passed);
+            let dump = r#"pg_dump -d "$URL" --format=custom --no-owner --no-acl"#;
+            return chosen.dump_with(&[include_str!("pg/dump.sh"), dump].concat(), passed);
         }
         PgVerb::Restore { at: None, consent, passed } => return restore(&chosen, consent, passed),
         PgVerb::Any(Verb::Set { settings }) => set(&chosen, settings),
@@ -249,7 +248,7 @@ fn restore(chosen: &Chosen<'_>, consent: Consent, passed: Passed) -> Result<Exit
         term::note(&format!("using the server's own pg_restore, because the newest is unavailable: {error:#}"));
         None
     });
-    chosen.client_on(clients, api::dumps::POSTGRES_RESTORE.trim_end(), passed)
+    chosen.client_on(clients, api::dumps::POSTGRES_RESTORE.trim_end(), passed, crate::jobs::run::Input::Forwarded)
 }
 
 fn upgrade(chosen: &Chosen<'_>, args: &Upgrade) -> Result<()> {

@@ -181,7 +181,7 @@ impl Chosen<'_> {
             bail!(error.hint(format!("slipway {} dump > FILE", self.command())));
         }
         self.announce("before_dump")?;
-        self.client(script.trim_end(), passed)
+        self.client_on(None, script.trim_end(), passed, crate::jobs::run::Input::Closed)
     }
 
     /// Run a client script that loads a dump from standard input, after a backup; or return to a backup.
