@@ -326,6 +326,7 @@ impl Appliance for Mysql {
             Tool::Summary => include_str!("mysql/summary.sql"),
             Tool::Metrics => include_str!("mysql/metrics.sql"),
             Tool::Sessions => include_str!("mysql/sessions.sql"),
+            Tool::Writes => include_str!("mysql/writes.sql"),
             _ => return Err(Error::Unsupported("provide that report")),
         })
     }

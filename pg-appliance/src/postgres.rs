@@ -354,6 +354,7 @@ impl Appliance for Postgres {
             Tool::Summary => return self.summary(),
             Tool::Metrics => include_str!("postgres/sql/metrics.sql"),
             Tool::Sessions => include_str!("postgres/sql/sessions.sql"),
+            Tool::Writes => "select txid_snapshot_xmax(txid_current_snapshot())",
             Tool::Slow => include_str!("postgres/sql/slow.sql"),
             Tool::Analyze => return self.analyze(),
             Tool::ClearTraces => return traces::clear(&self.site, &mut self.server),

@@ -68,7 +68,7 @@ pub fn run_tool<A: Appliance>(options: Options, tool: Tool) -> Result<Rows> {
     let archive = archive::own(&site, &view)?;
     let mut appliance = A::new(site.clone());
     match tool {
-        Tool::Metrics | Tool::Sessions | Tool::Analyze => appliance.inspect(tool),
+        Tool::Metrics | Tool::Sessions | Tool::Analyze | Tool::Writes => appliance.inspect(tool),
         Tool::Slow => match std::env::var(Tool::PERIOD_VARIABLE).ok().and_then(|text| text.parse().ok()) {
             Some(period_s) => appliance.slow_statements(period_s),
             None => appliance.inspect(tool),
@@ -192,8 +192,9 @@ fn state_of(site: &Site, view: &View, archive: &Archive) -> Vec<(&'static str, S
     if lineage.0.len() > 1 {
         rows.push(("histories", format!("{} in the archive; `backups histories` lists them", lineage.0.len())));
     }
-    for (path, what) in site.failure_files().iter().zip(["new commits are not archived", "the last backup has failed"])
-    {
+    let unarchived =
+        if view.wanted.kind.engine().has_log { "new commits are not archived" } else { "backups cannot be stored" };
+    for (path, what) in site.failure_files().iter().zip([unarchived, "the last backup has failed"]) {
         let why = std::fs::read_to_string(path).ok().filter(|why| !why.is_empty());
         rows.extend(why.map(|why| (WARNING, format!("{what}: {why}"))));
     }

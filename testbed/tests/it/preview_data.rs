@@ -156,7 +156,10 @@ fn cluster_scrubbed_preview_has_no_original_value() {
     REDIS.send(cluster, "shop", "set own kept\nselect 3\nset card original");
     let _ = app.slipway_here(&["redis", "fork"]).ok();
     let _ = app.slipway_here(&["previews", "on", "--fork", "--scrub", "psql $DATABASE_URL -c 'truncate cards'"]).ok();
-    let (_, preview) = push_branch(cluster, &app, "try", &[]);
+    let (pushed, preview) = push_branch(cluster, &app, "try", &[]);
+    let is_untouched =
+        |engine: &str| pushed.to_string().contains(&format!("the scrub command changed nothing in {engine}-"));
+    assert!(is_untouched("mysql") && !is_untouched("postgres"), "{pushed}");
     let read =
         "select histogram_bounds from pg_stats where attname = 'number'; select most_common_vals from pg_stats_ext;
         table second;

@@ -2,7 +2,7 @@
 //!
 //! Every step can be repeated, so another controller can continue. No job of the preview's own code can start before the last one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::cell::VOLUMES;
 use api::controller::{CURRENT, Tool};
@@ -10,9 +10,10 @@ use api::objects::PROVIDERS;
 use controller_core::{preview as core, validate};
 use stdx::IntoTree as _;
 use types::app::{App, Map, Release};
+use types::datastore::{Kind, Source};
 use types::job::{JobSpec, VolumeMount};
 use types::preview::{Preview, PreviewPhase};
-use types::{ApiError, AppId, Code, Fault, ReleaseId, VolumeName};
+use types::{ApiError, AppId, AppName, Code, Fault, ReleaseId, VolumeName};
 
 use super::project;
 use super::steps::{self, Model, SPARE_FORK, is_beyond_scrub};
@@ -24,6 +25,9 @@ use crate::records::ids::uuid_of;
 use crate::records::jobs::template;
 use crate::records::state::Controller;
 use crate::records::{previews, releases, secrets};
+
+/// The variable with the secret of a Rails app, and the one with the key of its credentials.
+const RAILS_SECRETS: [&str; 2] = ["SECRET_KEY_BASE", "RAILS_MASTER_KEY"];
 
 /// Prepare a preview, and mark it as ready. After a retryable error, it must be called again.
 pub(super) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
@@ -46,13 +50,38 @@ pub(super) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     if let Some(source) = source.filter(|_| !preview.settings.scrub.is_empty()) {
         sleep::wait_for_datastores(controller, id)?;
         let (app, command) = (previews::get(&controller.store, id)?.0, &preview.settings.scrub);
+        // After a change of the controller, the command may have run already.
+        let before =
+            if steps::find_scrub(controller, &app)?.is_none() { writes(controller, id)? } else { BTreeMap::new() };
         match forked {
             Some(forked) => forked.scrub(controller, &app, command)?,
             None => steps::scrub(controller, &app, || scrub_job(controller, &app, &source, command))?,
         }
+        for (name, after) in writes(controller, id)? {
+            if before.get(&name) == Some(&after) {
+                notes.push(format!(
+                    "warning: the scrub command changed nothing in {name}, so the original data is NOT scrubbed; check that the command uses that database's URL"
+                ));
+            }
+        }
         notes.extend(clear_traces(controller, id)?);
     }
     finish(controller, id, PreviewPhase::Ready, &notes)
+}
+
+/// The result of [`Tool::Writes`] for each copied SQL database of a preview that gives one.
+fn writes(controller: &Controller, id: &AppId) -> Result<BTreeMap<AppName, Vec<Vec<String>>>, ApiError> {
+    let mut found = BTreeMap::new();
+    for view in &previews::datastores(&controller.store, id)? {
+        if view.wanted.kind != Kind::Redis
+            && view.wanted.source != Source::Empty
+            && let Some(primary) = view.serving()
+            && let Ok(Ok(rows)) = tool::run(controller, view, primary, Tool::Writes, Map::new())
+        {
+            found.insert(view.wanted.name.clone(), rows.rows);
+        }
+    }
+    Ok(found)
 }
 
 /// Remove the original values that datastores have outside the scrubbed data. Returns a note on the databases that this emptied.
@@ -217,6 +246,10 @@ fn scrub_job(controller: &Controller, app: &App, source: &Model, command: &str) 
             .into_map();
         release.env.retain(|name, _| names.contains_key(name));
         release.files.clear();
+    }
+    // Rails does not start without a secret, and the preview gets its own only with its first push.
+    if RAILS_SECRETS.iter().any(|name| code.env.contains_key(*name)) {
+        release.env.entry(RAILS_SECRETS[0].to_owned()).or_insert_with(os::entropy::uuid);
     }
     let volumes = scrubbed_volumes(controller, app, &own, source)?;
     Ok(JobSpec { volumes, ..steps::command_job(app, &release, &artifacts, command) })

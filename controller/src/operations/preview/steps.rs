@@ -130,14 +130,24 @@ pub(super) fn command_job(app: &App, release: &Release, artifacts: &[Artifact], 
     JobSpec { process_type, ..template::once(app, release, artifacts, like, &args) }
 }
 
+fn scrub_uuid(app: &App) -> String {
+    uuid_of(&format!("{}/scrub", app.id))
+}
+
+/// The job of the scrub command of `app`, if it has been requested.
+pub(super) fn find_scrub(controller: &Controller, app: &App) -> Result<Option<Job>, ApiError> {
+    let uuid = scrub_uuid(app);
+    Ok(jobs::of_app(controller, app, true)?.into_iter().find(|job| job.uuid == uuid))
+}
+
 /// Run the scrub command of `app` once. The error is retryable while it has not ended.
 pub(super) fn scrub(
     controller: &Controller,
     app: &App,
     job: impl FnOnce() -> Result<JobSpec, ApiError>,
 ) -> Result<(), ApiError> {
-    let uuid = uuid_of(&format!("{}/scrub", app.id));
-    let find = || Ok::<_, ApiError>(jobs::of_app(controller, app, true)?.into_iter().find(|job| job.uuid == uuid));
+    let uuid = scrub_uuid(app);
+    let find = || find_scrub(controller, app);
     if find()?.is_none() {
         let request = jobs::request(&uuid, job()?);
         let txn = Txn::new().if_absent(&ONEOFFS.key(&[&uuid])).if_present(&APPS.key(&[app.id.as_str()]));

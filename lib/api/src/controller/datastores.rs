@@ -193,6 +193,8 @@ pub enum Tool {
     Checkpoint,
     /// In a preview, remove the original values that outlast a scrub command. Lists the databases that it has emptied.
     ClearTraces,
+    /// A value that is different after any change of the data of PostgreSQL or MySQL. It may also differ without one.
+    Writes,
     /// End one of the app's sessions. It needs none of the app's connections.
     EndSession,
     /// Check that the member's disk has space for a preview's copy of the database. The controller also makes the copy with it.
