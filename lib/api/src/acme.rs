@@ -137,6 +137,8 @@ pub struct Order {
     pub open: Option<OpenOrder>,
     /// The time the attempt ended.
     pub ended_ms: u64,
+    /// The number of certificates that it got. The record is dropped an hour after the last.
+    pub issued: u32,
     /// The number of consecutive failed attempts.
     pub failures: u32,
     /// The latest error.

@@ -70,3 +70,7 @@ pub(crate) const HOOK_GRACE: Duration = Duration::from_secs(2);
 
 /// The longest error message that is stored.
 pub(crate) const ERROR_CHARS_MAX: usize = 400;
+
+/// The certificates that one domain gets without a wait, if it loses each with its route, as a preview that is created again does.
+/// Let's Encrypt issues five a week for the same name.
+pub(crate) const ISSUED_MAX: u32 = 3;

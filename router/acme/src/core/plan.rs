@@ -7,7 +7,9 @@ use api::certificates::CertificateRecord;
 use api::entry::EntrySettings;
 
 use super::renewal;
-use crate::limits::{APP_ORDERS_MAX, BACKOFF_MS, BACKOFF_MS_MAX, CHECKS_MAX, HOUR_MS, MINUTE_MS, RETRY_AFTER_MS_MAX};
+use crate::limits::{
+    APP_ORDERS_MAX, BACKOFF_MS, BACKOFF_MS_MAX, CHECKS_MAX, HOUR_MS, ISSUED_MAX, MINUTE_MS, RETRY_AFTER_MS_MAX,
+};
 
 /// The state in the store.
 #[derive(Debug, Default)]
@@ -145,7 +147,8 @@ impl Snapshot {
             // Several more are made before a certificate expires.
             Some(left @ 1..) => last.next_ms.min(last.ended_ms + (left / 4).max(BACKOFF_MS)),
             // It got one and has lost it with its route: again and again, that would use up what all apps share.
-            None if last.failures == 0 && last.next_ms > 0 => last.ended_ms + HOUR_MS,
+            None if last.failures == 0 && last.next_ms > 0 && last.issued >= ISSUED_MAX => last.ended_ms + HOUR_MS,
+            None if last.failures == 0 => 0,
             _ => last.next_ms,
         }
     }
@@ -162,7 +165,8 @@ impl Snapshot {
 
 /// The record of an attempt that gave a certificate. It has a wait, too: that certificate may be due at once.
 pub(crate) fn succeeded(order: Order, now_ms: u64) -> Order {
-    Order { open: None, failures: 0, error: String::new(), ended_ms: now_ms, next_ms: now_ms + BACKOFF_MS, ..order }
+    let (issued, next_ms) = (order.issued.saturating_add(1), now_ms + BACKOFF_MS);
+    Order { open: None, issued, failures: 0, error: String::new(), ended_ms: now_ms, next_ms, ..order }
 }
 
 /// The record of one that failed, and until when all other domains wait.

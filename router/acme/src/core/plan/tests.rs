@@ -107,8 +107,10 @@ fn name_is_not_ordered_below_its_own_wildcard_nor_again_and_again() {
     assert_eq!(plan(&seen, NOW).order, Some("www.a.org"));
     seen.settings.directory.clear();
     seen.domains.insert("www.a.org".into(), "other".into());
-    assert_eq!(plan(&seen, NOW).order, Some("www.a.org"));
-    seen.orders.insert("www.a.org".into(), succeeded(seen.order("www.a.org"), NOW));
+    for _ in 0..ISSUED_MAX {
+        assert_eq!(plan(&seen, NOW).order, Some("www.a.org"));
+        seen.orders.insert("www.a.org".into(), succeeded(seen.order("www.a.org"), NOW));
+    }
     assert_eq!([59, 60].map(|minutes| plan(&seen, NOW + minutes * MINUTE_MS).order), [None, Some("www.a.org")]);
 }
 
