@@ -114,6 +114,11 @@ impl<'a> PortChange<'a> {
                 "warning: every deployer can publish host ports here; `slipway network host-ports restricted` ends that",
             );
         }
+        if self.flags.check.as_deref().is_some_and(|check| check != "default") && kind.as_str().ends_with("web") {
+            term::note(
+                "a release that breaks the home page is no longer refused if it passes this check; --check default undoes that",
+            );
+        }
         if let Some(first) = self.first.get() {
             let command = format!("slipway process set {kind} --port {} --primary --app {}", self.number, app.name);
             term::note(&format!(
