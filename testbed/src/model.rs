@@ -49,6 +49,8 @@ pub enum Rule {
     Private,
     /// A command that is printed as advice works.
     NextStep,
+    /// While all hosts are healthy, no command warns that one of them lacks its change.
+    Warning,
     /// No assertion fails in a daemon or a system app, and the rows of the store agree with one another.
     Invariant,
     /// Without faults, commands work and the cluster converges, and nothing is left over.

@@ -218,6 +218,9 @@ impl World {
                 self.backup_time = os::clock::wall().to_string();
             }
             printed = format!("{}{}", output.stdout, output.stderr);
+            if due == Due::Now && printed.contains("may not be in effect yet") {
+                return Err(broken(Rule::Warning, &output));
+            }
             let must_fail = matches!(one.step, Step::PushBroken(..));
             match action {
                 _ if must_fail && output.code == 0 => return Err(broken(Rule::ExitStatus, &output)),

@@ -21,11 +21,11 @@ slipway_on() {
   on "$place" "$BINARY" "$@"
 }
 
-# Run slipway on the first host, for the app.
+# Run slipway on the first host, for the app. MARK chooses whether its clock is right, or two minutes behind or ahead, as a laptop's may be.
 slipway() {
   echo "slipway $*" >>"$TRACE"
   echo "\$ slipway $*" >&2
-  on 0 env SLIPWAY_APP="$APP" "$BINARY" "$@"
+  on 0 env SLIPWAY_APP="$APP" SLIPWAY_TEST_CLOCK_OFF=$(((MARK % 3 - 1) * 120)) "$BINARY" "$@"
 }
 
 fail() {

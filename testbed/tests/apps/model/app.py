@@ -43,7 +43,7 @@ def state():
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
-        status, body = 200, b"{}"
+        status, body = 500 if "BROKEN" in os.environ else 200, b"{}"
         try:
             if self.path.startswith("/write/"):
                 write(self.path.removeprefix("/write/"))

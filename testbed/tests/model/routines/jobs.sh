@@ -48,6 +48,20 @@ _count_of_web() {
   slipway ps --json | jq -r '"web=\([.[] | select(.type == "web" and .state == "up")] | length)"'
 }
 
+ask_for_more_memory_than_any_host_has() {
+  refused no_memory_left slipway process set web memory=900G
+  refused no_memory_left slipway run --limit memory=900G -- true
+}
+
+# Twice, since the host of the last job remembers its answer for one comparison.
+break_sleeping_app() {
+  slipway scale web=0 --wake
+  refused "status 500" slipway env set BROKEN=1
+  refused "status 500" slipway env set BROKEN=2
+  has "200 OK" visit /state
+  slipway scale web=1
+}
+
 update_route() {
   local route=$APP.slipway.localhost
   slipway route update "$route" --sticky

@@ -14,6 +14,12 @@ restart_redis() {
 }
 
 # needs: redis
+enlarge_redis_beyond_any_host() {
+  refused memory slipway redis set memory=900G
+  has PONG slipway redis cli -- ping
+}
+
+# needs: redis
 dump_and_load_redis() {
   slipway redis dump >"$SCRATCH/dump"
   slipway redis cli -- sadd marks 999999

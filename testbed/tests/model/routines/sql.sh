@@ -28,6 +28,14 @@ dump_and_load_mysql() {
 }
 
 # needs: postgres
+restore_postgres_to_now() {
+  slipway pg backups create
+  slipway pg psql -- -c 'insert into marks values (999999)'
+  slipway pg restore --at now --yes
+  has "DELETE 1" slipway pg psql -- -c 'delete from marks where mark = 999999'
+}
+
+# needs: postgres
 back_up_postgres() {
   slipway pg backups create
   slipway pg backups verify
