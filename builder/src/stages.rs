@@ -200,6 +200,11 @@ impl<'a, 'b> Stages<'a, 'b> {
     fn run_work(&self, run: &Run, mounts: &[Mount], network: StepNetwork) -> Result<Work, ApiError> {
         let mut work = Work { task: Task::Run(run.clone()), ..Work::default() };
         work.settings.network = network;
+        // A preview starts with its parent's cache, in which this step may have written the parent's secret to a file.
+        let app = &self.inputs.context.app;
+        if app.preview.is_some() && !run.secrets.is_empty() {
+            work.reads.push(app.id.to_string());
+        }
         for Mount { path, content, read_only } in mounts {
             let source = match content {
                 MountContent::Host(source) => source.clone(),

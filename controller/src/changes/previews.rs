@@ -155,6 +155,7 @@ fn create(
         settings,
         phase: PreviewPhase::Preparing,
         notes: Vec::from_iter(withheld.map(|_| note.to_owned())),
+        writes_before_scrub: None,
         pushed_ms: now_ms,
         used_ms: now_ms,
         sleep: None,

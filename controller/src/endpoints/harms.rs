@@ -2,6 +2,7 @@
 //!
 //! An assessment changes nothing. It checks the caller's role for each object that it names, so that its words reveal nothing.
 
+mod copied;
 mod data;
 mod exposure;
 mod people;

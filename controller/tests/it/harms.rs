@@ -241,9 +241,11 @@ fn previews_get_more_of_a_protected_projects_data_only_after_a_confirmation() {
     root.ok("user strict on");
     write("api", "'files:/files'");
     for command in ["compose up --yes", "previews on --run-in api --app shop --yes"] {
-        has(&cli.fails(command), &["confirmation_required", "previews get a copy of volume files of shop-api"]);
+        has(&cli.fails(command), &["confirmation_required", "the previews of shop get a copy of its data"]);
     }
     root.ok("previews on --run-in api --app shop --yes");
+    write("api", "'files:/files', 'records:/records:ro'");
+    assert!(!cli.ok("compose up --yes").contains("get a copy"));
     write("api", "'files:/files', 'records:/records'");
     has(&cli.fails("compose up --yes"), &["confirmation_required", "previews get a copy of the volume records"]);
     root.ok("apps unprotect project:shop --yes");

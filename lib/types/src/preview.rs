@@ -96,6 +96,9 @@ pub struct Preview {
     /// Remarks on its creation. The last one has the cause of a failure.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// While its scrub command runs: for each copied SQL database, a value that any write changes, from before the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writes_before_scrub: Option<crate::app::Map>,
     /// The time of the last push, in Unix milliseconds.
     pub pushed_ms: u64,
     /// The time at which it was last woken or used through the API, in Unix milliseconds.

@@ -53,6 +53,13 @@ fn shared_dockerfile_is_built_on_push_with_its_caches_and_secrets() {
     let log = slipway(&["builds", "log"]).ok();
     assert!(log.contains("[TOKEN]") && !log.contains("a-secret-value"), "{log}");
 
+    // A preview gets the steps before the one with the secret from the cache, and runs that one with its own value.
+    let _ =
+        slipway(&["previews", "on", "--inherit", "TOKEN=SLIPWAY_BUILD_ARG_GREETING,SLIPWAY_BUILD_ARG_GREETING"]).ok();
+    let text = assert_has(app.git(&["push", "slipway", "main:try"]), true, &[]);
+    assert_eq!(text.matches("Cache hit").count(), 2, "{text}");
+    let _ = slipway(&["previews", "off", "--yes"]).ok();
+
     app.change(&[("page.txt", "two"), ("Dockerfile", &dockerfile("RUN echo the-cause; exit 3"))]);
     assert_has(
         app.push(),

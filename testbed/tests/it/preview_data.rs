@@ -155,7 +155,9 @@ fn cluster_scrubbed_preview_has_no_original_value() {
     MYSQL.send(cluster, "shop", data);
     REDIS.send(cluster, "shop", "set own kept\nselect 3\nset card original");
     let _ = app.slipway_here(&["redis", "fork"]).ok();
-    let _ = app.slipway_here(&["previews", "on", "--fork", "--scrub", "psql $DATABASE_URL -c 'truncate cards'"]).ok();
+    // It takes longer than the controller waits in one attempt.
+    let scrub = "psql $DATABASE_URL -c 'truncate cards' -c 'select pg_sleep(12)'";
+    let _ = app.slipway_here(&["previews", "on", "--fork", "--scrub", scrub]).ok();
     let (pushed, preview) = push_branch(cluster, &app, "try", &[]);
     let is_untouched =
         |engine: &str| pushed.to_string().contains(&format!("the scrub command changed nothing in {engine}-"));

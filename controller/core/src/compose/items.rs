@@ -382,7 +382,8 @@ pub(super) fn ways_around(member: &Member, wanted: &[Item], has_url: Option<bool
     let mut notes = Vec::new();
     for item in member.items.iter().filter(|item| wanted.iter().all(|named| named.key() != item.key())) {
         let Item::Route(route) = item else { continue };
-        if route.domain.is_empty() || !is_whole_domain(route) {
+        // The plan removes a route that an earlier file has set.
+        if route.domain.is_empty() || !is_whole_domain(route) || Owned::of(Some(member)).has(&item.key()) {
             continue;
         }
         let lack = match own {

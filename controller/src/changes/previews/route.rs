@@ -237,9 +237,8 @@ fn with_routes(controller: &Controller, parent: &App, mut guards: Audience) -> R
             continue;
         }
         guards.login |= route.policy.login;
-        if guards.deny.is_empty() && route.path == "/" {
-            guards.deny = route.policy.deny;
-        }
+        // A preview has no routes for paths, so what one path refuses, all of it does.
+        guards.deny = guards.deny.with(&route.policy.deny);
         if parent.visitors.password_sha256.is_none() {
             guards.password_sha256 = guards.password_sha256.or(route.policy.password_sha256);
         }

@@ -27,6 +27,7 @@ fn draft(controller: &Controller, group: &AppId, service: &str) -> Result<App, A
     let own = Preview {
         host: format!("{name}.{zone}"),
         notes: Vec::new(),
+        writes_before_scrub: None,
         sleep: None,
         group: Some(group.id.clone()),
         model: model.as_ref().map(|model| model.id.clone()),

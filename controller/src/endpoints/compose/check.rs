@@ -251,7 +251,8 @@ pub(super) fn role(call: &Call, cluster: &Cluster, role: Role) -> Result<(), Api
                 call.by().name
             ));
             let is_member = cluster.members.values().any(|member| call.by().grant.allows(Role::AppRead, &member.app));
-            let advice = if is_member && call.by().origin.credential.is_some() {
+            let origin = &call.by().origin;
+            let advice = if is_member && origin.credential.is_some() && origin.ownership.role_max.is_none() {
                 "a token or a key lacks the services that were added after it, so create a new one with --for project:NAME"
             } else {
                 "for a project of your own, choose another name with --project-name"

@@ -18,11 +18,9 @@ use crate::changes;
 use crate::changes::cluster::proxies;
 use crate::endpoints::apps::links;
 use crate::endpoints::{previews, routes};
-use crate::operations::preview::copies;
 use crate::records::change::Caller;
 use crate::records::change::json;
 use crate::records::harms::Finding;
-use crate::records::lookup::find_app_by_id;
 use crate::records::routes::ports::{check_role, host_ports};
 use crate::records::state::Controller;
 use crate::records::{audience, credentials, flynn, permissions, protection};
@@ -54,15 +52,6 @@ pub(super) fn of_previews(controller: &Controller, app: &App, new: &PreviewSetti
         let old = app.previews.as_deref().cloned().unwrap_or_default();
         if new.source.is_some() && !new.scrub.is_empty() && new.scrub != old.scrub {
             found.push(format!("the role app-preview gets the data that this command leaves: {}", new.scrub));
-        }
-        // Another service's scrub command reaches other data.
-        if let Some(source) = new.source.as_ref().filter(|source| old.source.as_ref() == Some(*source))
-            && new.service != old.service
-            && let Some(source) = find_app_by_id(&controller.store, source)?
-        {
-            let before = copies(controller, app, &source.value, &old)?;
-            let added = copies(controller, app, &source.value, new)?.into_iter().filter(|one| !before.contains(one));
-            found.extend(added.map(|one| format!("previews get a copy of {one}")));
         }
         found.extend(new.inherit.difference(&old.inherit).map(|name| format!("previews get the variable {name}")));
     }
@@ -198,21 +187,25 @@ impl Request<'_> {
         let app = self.app()?;
         let new = changes::previews::settings::draft(self.controller, &Caller::of(self.call), &app, change, "")?;
         let mut found = Finding::exposures(&self.controller.store, &app, of_previews(self.controller, &app, &new)?)?;
-        if let (Some(source), Some(_)) = (&new.source, &change.source) {
-            let forks = self.new_fork((app.name.as_str(), Some(&app)), source.as_str())?;
+        let has_other_service = app.previews.as_ref().is_some_and(|old| old.service != new.service);
+        if let Some(source) = &new.source
+            && (change.source.is_some() || has_other_service)
+        {
+            let forks = self.new_fork((app.name.as_str(), Some(&app)), source.as_str(), &new.service)?;
             found.extend(forks.into_iter().map(|finding| finding.bound_to(&json(&new))));
         }
         Ok(found)
     }
 
     /// The previews of another app get its guards, but their login admits the people of that app. Any new fork of a protected
-    /// app counts, or turning previews off and on would drop their guard and their scrub command.
-    pub(super) fn new_fork(self, (name, parent): (&str, Option<&App>), source: &str) -> Findings {
+    /// app counts, or turning previews off and on would drop their guard and their scrub command. So does another `service` for that
+    /// command, since it decides which data is copied.
+    pub(super) fn new_fork(self, (name, parent): (&str, Option<&App>), source: &str, service: &str) -> Findings {
         let store = &self.controller.store;
         let source = self.controller.app(source)?.value;
-        let earlier = parent.and_then(|parent| parent.previews.as_ref()?.source.as_ref());
+        let earlier = parent.and_then(|parent| parent.previews.as_deref());
         let is_own = source.name.as_str() == name;
-        if earlier == Some(&source.id) {
+        if earlier.is_some_and(|old| old.source.as_ref() == Some(&source.id) && old.service == service) {
             return Ok(Vec::new());
         }
         let originals = match types::compose::home_of(&source) {

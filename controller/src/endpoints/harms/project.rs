@@ -4,14 +4,13 @@ use controller_core::compose::{Address, Cluster, Item, Member, Plan, ServicePlan
 use controller_core::exposure::Guards;
 use controller_core::validate;
 use rpc_server::serve::Call;
-use stdx::IntoTree as _;
 use types::ApiError;
-use types::app::{App, Release};
-use types::audience::{Admission, AudienceSettings};
+use types::app::App;
+use types::audience::{Admission, Audience, AudienceSettings};
 use types::compose::{ComposeAction, ComposeProject, META_PROJECT, RouteSettings};
 use types::route::{Route, RouteKind};
 
-use super::{Findings, data, exposure};
+use super::{Findings, copied, data, exposure};
 use crate::changes::previews;
 use crate::operations::compose::harms::of_step;
 use crate::operations::compose::items;
@@ -30,10 +29,10 @@ fn of_other_apps(controller: &Controller, call: &Call, cluster: &Cluster, servic
         match step {
             Step::Set(Item::Link(target)) => found.extend(request.new_links(name, std::slice::from_ref(target))?),
             Step::Set(Item::Previews(previews)) if let Some(source) = &previews.source => {
-                found.extend(request.new_fork((name, old), source.as_str())?);
+                found.extend(request.new_fork((name, old), source.as_str(), &previews.service)?);
             }
             Step::Set(Item::Previews(previews)) if previews.fork && old.is_some() => {
-                found.extend(request.new_fork((name, old), name)?);
+                found.extend(request.new_fork((name, old), name, &previews.service)?);
             }
             _ => {}
         }
@@ -92,12 +91,22 @@ pub(crate) fn describe(
         if before.is_none() && after.routes.iter().any(|route| Admission::of(route, &after.visitors).visitors.login) {
             with_login.push(service.change.service.clone());
         }
-        for data in newly_copied(cluster, service) {
+        for data in copied::gains(controller, (project, cluster), service)? {
             let text = format!("previews get a copy of {data}, as the scrub command leaves it");
             if protection::protected(&controller.store, std::slice::from_ref(&app))?.is_empty() {
                 service.change.notes.push(format!("warning: {text}"));
             } else {
                 exposes.push(text);
+            }
+        }
+        let is_replaced = after.routes.iter().any(|route| !Admission::of(route, &after.visitors).is_private());
+        for route in before.iter().flat_map(|before| &before.routes).filter(|_| is_replaced) {
+            let stays = after.routes.iter().any(|other| (&other.domain, &other.path) == (&route.domain, &route.path));
+            if !stays && Audience::of_policy(&route.policy).is_private() {
+                service.change.notes.push(format!(
+                    "warning: the guard of {} is deleted with that route; a rollback brings back only a guard that the file had",
+                    route.domain
+                ));
             }
         }
         let warnings = after.ways_around(Some(app.name.as_str())).into_iter().chain(after.closed(app.name.as_str()));
@@ -111,34 +120,6 @@ pub(crate) fn describe(
     }
     with_login.iter().try_for_each(|new| check_role((project, cluster), plan, new))?;
     public.iter().try_for_each(|new| check_successor(controller, (project, cluster), plan, new))
-}
-
-/// The volumes and databases that a service gains, if it runs the scrub command of its project's previews. They get all of its data.
-fn newly_copied(cluster: &Cluster, service: &ServicePlan) -> Vec<String> {
-    let name = &service.change.service;
-    let is_scrubber = |home: &&Member| {
-        let settings = home.app.previews.as_deref().filter(|settings| settings.source.as_ref() == Some(&home.app.id));
-        settings.is_some_and(|settings| !settings.scrub.is_empty() && settings.service == *name)
-    };
-    let (Some(_), Some(member)) = (cluster.home().filter(is_scrubber), cluster.members.get(name)) else {
-        return Vec::new();
-    };
-    let volumes = |release: &Release| {
-        release.processes.values().flat_map(|spec| &spec.volumes).filter_map(|volume| volume.name.clone()).into_set()
-    };
-    let before = member.release.as_ref().map(volumes).unwrap_or_default();
-    let mut gained = Vec::new();
-    for (_, step) in &service.steps {
-        match step {
-            Step::Deploy(target) => {
-                let after = volumes(&target.release(items::empty_release(&member.app)));
-                gained.extend(after.difference(&before).map(|volume| format!("the volume {volume}")));
-            }
-            Step::Attach(resource) => gained.push(format!("the database {:.8}", resource.as_str())),
-            _ => {}
-        }
-    }
-    gained
 }
 
 /// The services that leave the files, with their apps.

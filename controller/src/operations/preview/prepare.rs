@@ -2,7 +2,7 @@
 //!
 //! Every step can be repeated, so another controller can continue. No job of the preview's own code can start before the last one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use api::cell::VOLUMES;
 use api::controller::{CURRENT, Tool};
@@ -13,7 +13,7 @@ use types::app::{App, Map, Release};
 use types::datastore::{Kind, Source};
 use types::job::{JobSpec, VolumeMount};
 use types::preview::{Preview, PreviewPhase};
-use types::{ApiError, AppId, AppName, Code, Fault, ReleaseId, VolumeName};
+use types::{ApiError, AppId, Code, Fault, ReleaseId, VolumeName};
 
 use super::project;
 use super::steps::{self, Model, SPARE_FORK, is_beyond_scrub};
@@ -25,9 +25,6 @@ use crate::records::ids::uuid_of;
 use crate::records::jobs::template;
 use crate::records::state::Controller;
 use crate::records::{previews, releases, secrets};
-
-/// The variable with the secret of a Rails app, and the one with the key of its credentials.
-const RAILS_SECRETS: [&str; 2] = ["SECRET_KEY_BASE", "RAILS_MASTER_KEY"];
 
 /// Prepare a preview, and mark it as ready. After a retryable error, it must be called again.
 pub(super) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
@@ -50,9 +47,7 @@ pub(super) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     if let Some(source) = source.filter(|_| !preview.settings.scrub.is_empty()) {
         sleep::wait_for_datastores(controller, id)?;
         let (app, command) = (previews::get(&controller.store, id)?.0, &preview.settings.scrub);
-        // After a change of the controller, the command may have run already.
-        let before =
-            if steps::find_scrub(controller, &app)?.is_none() { writes(controller, id)? } else { BTreeMap::new() };
+        let before = writes_before_scrub(controller, id)?;
         match forked {
             Some(forked) => forked.scrub(controller, &app, command)?,
             None => steps::scrub(controller, &app, || scrub_job(controller, &app, &source, command))?,
@@ -69,16 +64,30 @@ pub(super) fn run(controller: &Controller, id: &AppId) -> Result<(), ApiError> {
     finish(controller, id, PreviewPhase::Ready, &notes)
 }
 
+/// The [`writes`] from before the scrub command. They are stored, since the preparation begins again while the command runs.
+fn writes_before_scrub(controller: &Controller, id: &AppId) -> Result<Map, ApiError> {
+    if let Some(stored) = previews::get(&controller.store, id)?.1.writes_before_scrub {
+        return Ok(stored);
+    }
+    let found = writes(controller, id)?;
+    let stored = controller.writer.commit(By::Platform, || {
+        let (app, mut preview) = previews::get(&controller.store, id)?;
+        let first = preview.writes_before_scrub.get_or_insert_with(|| found.clone()).clone();
+        Ok((previews::put(Change::new(), &previews::with(app, preview)), first))
+    });
+    Ok(stored?.0)
+}
+
 /// The result of [`Tool::Writes`] for each copied SQL database of a preview that gives one.
-fn writes(controller: &Controller, id: &AppId) -> Result<BTreeMap<AppName, Vec<Vec<String>>>, ApiError> {
-    let mut found = BTreeMap::new();
+fn writes(controller: &Controller, id: &AppId) -> Result<Map, ApiError> {
+    let mut found = Map::new();
     for view in &previews::datastores(&controller.store, id)? {
         if view.wanted.kind != Kind::Redis
             && view.wanted.source != Source::Empty
             && let Some(primary) = view.serving()
             && let Ok(Ok(rows)) = tool::run(controller, view, primary, Tool::Writes, Map::new())
         {
-            found.insert(view.wanted.name.clone(), rows.rows);
+            found.insert(view.wanted.name.to_string(), rows.rows.concat().concat());
         }
     }
     Ok(found)
@@ -129,6 +138,7 @@ pub(super) fn finish(
             change = datastores::set_asleep(controller, change, view, true)?;
         }
         preview.phase = phase;
+        preview.writes_before_scrub = None;
         preview.used_ms = os::clock::wall().unix_millis();
         preview.notes.extend_from_slice(notes);
         Ok((previews::put(change, &previews::with(app, preview)), ()))
@@ -247,10 +257,7 @@ fn scrub_job(controller: &Controller, app: &App, source: &Model, command: &str) 
         release.env.retain(|name, _| names.contains_key(name));
         release.files.clear();
     }
-    // Rails does not start without a secret, and the preview gets its own only with its first push.
-    if RAILS_SECRETS.iter().any(|name| code.env.contains_key(*name)) {
-        release.env.entry(RAILS_SECRETS[0].to_owned()).or_insert_with(os::entropy::uuid);
-    }
+    steps::add_rails_secret(&code.env, &mut release.env);
     let volumes = scrubbed_volumes(controller, app, &own, source)?;
     Ok(JobSpec { volumes, ..steps::command_job(app, &release, &artifacts, command) })
 }

@@ -224,6 +224,7 @@ impl Forked {
                 env.extend(compose::preview_environment(file, name, &own, urls(controller, group, file)?));
             }
             env.extend(variables);
+            steps::add_rails_secret(&code.env, &mut env);
             let mut release = Release { app_id: app.id.clone(), env, files: Map::new(), ..code };
             release.processes.values_mut().for_each(|spec| spec.env.clear());
             secrets::seal(controller, app, &mut release, None)?;

@@ -130,14 +130,13 @@ pub(super) fn command_job(app: &App, release: &Release, artifacts: &[Artifact], 
     JobSpec { process_type, ..template::once(app, release, artifacts, like, &args) }
 }
 
-fn scrub_uuid(app: &App) -> String {
-    uuid_of(&format!("{}/scrub", app.id))
-}
-
-/// The job of the scrub command of `app`, if it has been requested.
-pub(super) fn find_scrub(controller: &Controller, app: &App) -> Result<Option<Job>, ApiError> {
-    let uuid = scrub_uuid(app);
-    Ok(jobs::of_app(controller, app, true)?.into_iter().find(|job| job.uuid == uuid))
+/// Give a scrub command a random secret if the `source` is a Rails app, which does not start without one. The preview gets its own only
+/// with its first deployment.
+pub(super) fn add_rails_secret(source: &Map, own: &mut Map) {
+    const SECRET: &str = "SECRET_KEY_BASE";
+    if source.contains_key(SECRET) || source.contains_key("RAILS_MASTER_KEY") {
+        own.entry(SECRET.to_owned()).or_insert_with(os::entropy::uuid);
+    }
 }
 
 /// Run the scrub command of `app` once. The error is retryable while it has not ended.
@@ -146,8 +145,8 @@ pub(super) fn scrub(
     app: &App,
     job: impl FnOnce() -> Result<JobSpec, ApiError>,
 ) -> Result<(), ApiError> {
-    let uuid = scrub_uuid(app);
-    let find = || find_scrub(controller, app);
+    let uuid = uuid_of(&format!("{}/scrub", app.id));
+    let find = || Ok::<_, ApiError>(jobs::of_app(controller, app, true)?.into_iter().find(|job| job.uuid == uuid));
     if find()?.is_none() {
         let request = jobs::request(&uuid, job()?);
         let txn = Txn::new().if_absent(&ONEOFFS.key(&[&uuid])).if_present(&APPS.key(&[app.id.as_str()]));
