@@ -68,7 +68,9 @@ pub(crate) enum Cause {
 pub(crate) fn plan(seen: &Snapshot, now_ms: u64) -> Plan<'_> {
     let mut recent: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for order in seen.orders.values().filter(|order| order.settings == seen.revision) {
-        recent.entry(&order.owner).or_default().push(order.ended_ms + HOUR_MS);
+        for _ in 0..order.issued.clamp(1, ISSUED_MAX) {
+            recent.entry(&order.owner).or_default().push(order.ended_ms + HOUR_MS);
+        }
     }
     recent.values_mut().for_each(|ends| ends.sort_unstable());
     let due = seen.domains.iter().filter_map(|(domain, owner)| {
