@@ -72,6 +72,8 @@ pub(super) struct PortChange<'a> {
     number: u16,
     flags: &'a PortFlags,
     check: Option<HealthCheck>,
+    /// The port on which the running jobs were found to take requests, if none is set.
+    detected: Option<u16>,
     /// The port that still receives the requests after this one was added.
     first: Cell<Option<u16>>,
 }
@@ -82,11 +84,26 @@ impl<'a> PortChange<'a> {
             Some("default") => Some(HealthCheck::unconfigured()),
             text => text.map(|text| read(text).map(HealthCheck::new)).transpose()?,
         };
-        Ok(PortChange { number, flags, check, first: Cell::new(None) })
+        Ok(PortChange { number, flags, check, detected: None, first: Cell::new(None) })
+    }
+
+    /// Keep the port that the running jobs of `kind` were found to use as the first one.
+    pub(super) fn beside_detected(mut self, controller: &rpc::Client, app: &App, kind: &ProcessType) -> Result<Self> {
+        if !self.flags.primary {
+            let jobs = controller.call_query(&endpoints::JOBS, &[app.id.as_str()], &[("ended", "no")], &())?;
+            let mut serving = jobs.iter().filter(|job| job.process_type == *kind && job.state == "up");
+            self.detected = serving.find_map(|job| job.chosen_port).filter(|port| *port != self.number);
+        }
+        Ok(self)
     }
 
     /// Settings that are not given stay unchanged.
     pub(super) fn apply(&self, ports: &mut Vec<Port>) {
+        if let Some(port) = self.detected
+            && ports.is_empty()
+        {
+            ports.push(Port { port, proto: "tcp".to_owned(), host_port: None, check: None });
+        }
         let known = ports.iter().position(|one| one.port == self.number);
         let at = known.unwrap_or_else(|| {
             ports.push(Port { port: self.number, proto: "tcp".to_owned(), host_port: None, check: None });
@@ -165,7 +182,7 @@ pub(crate) fn port(context: &Context, args: Ports) -> Result<()> {
     match args.verb.unwrap_or(Verb::List) {
         Verb::List => show(context, &controller, &app),
         Verb::Set { kind, port, flags, options } => {
-            let change = PortChange::new(port, &flags)?;
+            let change = PortChange::new(port, &flags)?.beside_detected(&controller, &app, &kind)?;
             release::change(context, &controller, &app, &options, &format!("port set {kind} {port}"), |new| {
                 release::process(new, &kind).map(|process| change.apply(&mut process.ports))
             })?;

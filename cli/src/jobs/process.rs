@@ -154,7 +154,9 @@ fn set(context: &Context, controller: &Client, app: &App, args: &Set) -> Result<
         None if args.port_flags != PortFlags::default() => Some(port::only_port(context, controller, app, kind)?),
         number => number,
     };
-    let port = number.map(|number| PortChange::new(number, &args.port_flags)).transpose()?;
+    let port = number
+        .map(|number| PortChange::new(number, &args.port_flags)?.beside_detected(controller, app, kind))
+        .transpose()?;
     let tags = place::parse(&args.tags)?;
     let mut said = pairs.clone();
     said.extend(number.map(|number| format!("port {number}")));

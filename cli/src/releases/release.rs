@@ -204,6 +204,18 @@ pub(crate) fn rollback(context: &Context, args: &Rollback) -> Result<()> {
         // A queued rollback goes back from the release ahead of it.
         current = pending;
     }
+    if args.release.is_none()
+        && !args.options.queue
+        && !args.options.replace
+        && let Some(coming) = deployments.iter().find(is_coming)
+    {
+        let text = format!("deployment {} of app {} is in progress", coming.id, app.name);
+        let hint = format!(
+            "`slipway deployments cancel --app {0}` goes back to v{1}, which is still current; --replace goes back to the release before v{1}",
+            app.name, current.version
+        );
+        return Err(Fault::DeploymentUnderWay.error(text).hint(hint).into());
+    }
     let target = match &args.release {
         Some(wanted) => find(&app, &releases, wanted)?,
         None => rollback_target(&releases, &deployments, Some(&current.id)).ok_or_else(|| {

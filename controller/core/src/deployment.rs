@@ -65,6 +65,8 @@ pub struct Order {
     /// Whether the new release writes where the old one does not read. Process types that show that they work then start first, and
     /// once one of their jobs is up, the deployment is not rolled back.
     pub is_one_way: bool,
+    /// Whether the old release is known to be broken. Its jobs then make room for new ones that no host can take.
+    pub replaces_broken: bool,
     /// Timeout for a job's first successful health check.
     pub start_timeout: Duration,
     /// The old release's counts before the deployment, which a rollback restores.

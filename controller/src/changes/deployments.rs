@@ -209,7 +209,15 @@ fn plan(
     ports::check_release(controller, release)?;
     let how = asked.how;
     let strategy = how.strategy.unwrap_or(app.strategy);
-    let rollout = how.rollout.as_ref().map_or_else(|| app.rollout.clone(), |change| change.over(&app.rollout));
+    let mut usual = app.rollout.clone();
+    if !usual.canary.is_empty()
+        && let Some(current) = &app.release
+        && release.original_version() < controller.release(current.as_str())?.value.original_version()
+    {
+        // A rollback must not leave most requests with the release that it is to end.
+        usual.canary.clear();
+    }
+    let rollout = how.rollout.as_ref().map_or_else(|| usual.clone(), |change| change.over(&usual));
     validate::rollout(&rollout, strategy)?;
     if asked.undoes.is_none() {
         super::formations::schedulers::check_strategy(&controller.store, app, strategy)?;

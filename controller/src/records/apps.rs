@@ -38,6 +38,7 @@ pub(crate) fn blank(id: AppId, name: AppName) -> App {
         replaced_volumes: BTreeMap::new(),
         service_prefix: None,
         protected: false,
+        detected_ports: [].into(),
         visitors: types::audience::Audience::default(),
         previews: None,
         preview: None,

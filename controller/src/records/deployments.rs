@@ -185,6 +185,7 @@ pub(crate) fn order(app: &App, deployment: &Deployment, release: &Release, artif
         shared: shared(app, release).into_keys().into_set(),
         exclusive: deployment.progress.exclusive.clone(),
         is_one_way: deployment.progress.moves_in.is_some(),
+        replaces_broken: deployment.progress.undoes.is_some(),
         start_timeout,
         original: deployment.old_processes.clone(),
         target: deployment.processes.clone(),

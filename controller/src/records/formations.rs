@@ -48,7 +48,8 @@ pub(crate) fn put_spec(
     spec: &FormationSpec,
 ) -> Result<Change, ApiError> {
     let id = [app.id.as_str(), release.id.as_str()];
-    let spec = &with_usual_answers(store, app, with_routes(store, app, spec.clone())?)?;
+    let spec = with_detected_ports(app, release, spec.clone());
+    let spec = &with_usual_answers(store, app, with_routes(store, app, spec)?)?;
     let before = FORMATIONS.get(store, &id)?.and_then(|row| row.value.created_at.or(row.value.updated_at));
     let formation = Formation {
         app: app.id.clone(),
@@ -92,6 +93,29 @@ pub(crate) fn compare_with_old(spec: &mut FormationSpec, deployment: &Deployment
             request.earlier_answer = deployment.progress.earlier_answers.get(kind).copied();
         }
     }
+}
+
+/// Keep the jobs of an image on the port that its deployment found. Otherwise a slow start would send visitors to whichever port opens
+/// first, which may be one for staff. Another image only prefers that port.
+pub(crate) fn with_detected_ports(app: &App, release: &Release, mut spec: FormationSpec) -> FormationSpec {
+    for (kind, detected) in &app.detected_ports {
+        let Some(run) = spec.processes.get_mut(kind).and_then(|want| want.template.spec.image.as_mut()) else {
+            continue;
+        };
+        if run.ports.is_empty() || release.processes.get(kind).is_none_or(|process| !process.ports.is_empty()) {
+            continue;
+        }
+        if release.artifacts.first() != Some(&detected.artifact) {
+            run.ports.sort_by_key(|port| *port != detected.port);
+        } else if run.any_port {
+            // It exposes no port, so a variable may choose another.
+            run.ports.retain(|port| *port != detected.port);
+            run.ports.insert(0, detected.port);
+        } else {
+            run.ports = vec![detected.port];
+        }
+    }
+    spec
 }
 
 /// Tell the jobs that can wake how their release answers, since they find no other job to ask. Without that, a job whose home page

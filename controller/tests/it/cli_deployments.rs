@@ -48,8 +48,16 @@ fn canary_gets_its_part_of_the_requests() {
     // There is one old job and one new one, so without the share it would be half.
     let part = tried(400);
     assert!((10..100).contains(&part), "{part} of 400 requests for a tenth");
+    has(&cli.fails("rollback"), &["deployment_under_way", "deployments cancel --app canary` goes back to v1"]);
     cli.ok("deployments cancel");
     assert_eq!(tried(100), 0);
+
+    // A rollback does not wait for the canary's ten minutes.
+    cli.ok("deployments set canary=off");
+    cli.ok("env set RELEASE=tried");
+    cli.ok("deployments set canary=10%:600s");
+    cli.ok("rollback v1");
+    assert_eq!(tried(20), 0);
 }
 
 #[test]

@@ -85,6 +85,7 @@ mod tests {
             replaced_volumes: alloc::collections::BTreeMap::new(),
             service_prefix: None,
             protected: false,
+            detected_ports: [].into(),
             visitors: crate::audience::Audience::default(),
             created_at: None,
             updated_at: None,

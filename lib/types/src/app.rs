@@ -78,12 +78,24 @@ pub struct App {
     /// The visitors that its routes admit. A preview has those of its parent.
     #[serde(default, skip_serializing_if = "Audience::is_default")]
     pub visitors: Audience,
+    /// For each process type of an image that has no port set, the port that its last deployment found.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub detected_ports: BTreeMap<ProcessType, DetectedPort>,
     /// Creation time (RFC 3339).
     #[serde(default)]
     pub created_at: Option<String>,
     /// Time of the last update (RFC 3339).
     #[serde(default)]
     pub updated_at: Option<String>,
+}
+
+/// The port on which the jobs of an image were found to take requests.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DetectedPort {
+    /// The image.
+    pub artifact: ArtifactId,
+    /// The port.
+    pub port: u16,
 }
 
 fn default_deploy_timeout() -> u32 {

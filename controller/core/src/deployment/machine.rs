@@ -211,6 +211,9 @@ impl Deployer {
                 self.due_in(now, left);
                 self.wait(Waiting::Hold { percent }, effects);
             }
+            Plan::Wait(_) if let Some(old) = self.make_room(observed) => {
+                effects.push(Effect::SetFormations { old, new: observed.new.wanted.clone() });
+            }
             Plan::Wait(waiting) => self.wait_at_most(now, observed, waiting, effects),
             Plan::LetGo(waiting) if self.waits_for_routers(now, observed, &waiting, effects) => {}
             Plan::LetGo(_) | Plan::Done => {
@@ -222,6 +225,22 @@ impl Deployer {
                 effects.push(Effect::Finish);
             }
         }
+    }
+
+    /// Lower counts for a broken old release, if new jobs have no host. A process type gives way only once one of its new jobs is up.
+    fn make_room(&self, observed: &Observed) -> Option<Counts> {
+        if !self.order.replaces_broken {
+            return None;
+        }
+        let mut old = observed.old.wanted.clone();
+        for (kind, count) in &mut old {
+            let new = observed.new.seen(kind);
+            let has_settled = observed.old.seen(kind).present() <= *count;
+            if new.up > 0 && has_settled {
+                *count = count.saturating_sub(new.blocked);
+            }
+        }
+        (old != observed.old.wanted).then_some(old)
     }
 
     /// The only job of an image's volume starts only after the old one has gone.
@@ -419,7 +438,9 @@ fn crashed(failure: &Failure, count: usize) -> Reason {
 
 fn too_many(wanted: &Counts, failures: &[&Failure]) -> Option<Reason> {
     // Each job may fail once, for example while a dependency is starting: ten simultaneous failures are one incident.
-    let others = wanted.values().sum::<u32>().saturating_sub(1);
+    // The many jobs of a healthy process type do not excuse the only job of another.
+    let failing = wanted.iter().filter(|(kind, _)| failures.iter().any(|failure| failure.process_type == **kind));
+    let others = failing.map(|(_, count)| count).sum::<u32>().saturating_sub(1);
     let most = CRASHES_MAX.saturating_add(others).min(CRASHES_COUNTED_MAX);
     failures.last().filter(|_| failures.len() >= most as usize).map(|last| crashed(last, failures.len()))
 }
@@ -507,5 +528,33 @@ mod tests {
         let crashes = [crash.clone(), crash];
         assert!(has_crashed_again(&asleep, &crashes[..1]).is_none());
         assert!(has_crashed_again(&asleep, &crashes).is_some());
+
+        let three = [crashes[0].clone(), crashes[0].clone(), crashes[0].clone()];
+        let counts = |web, worker| Counts::from([("web".parse().unwrap(), web), ("worker".parse().unwrap(), worker)]);
+        assert!(keeps_crashing(&counts(1, 10), &three).is_some() && keeps_crashing(&counts(10, 1), &three).is_none());
+    }
+
+    #[test]
+    fn jobs_of_a_broken_release_make_room_for_those_of_its_rollback() {
+        use crate::deployment::{Seen, Side};
+        let web = |count| Counts::from([("web".parse().unwrap(), count)]);
+        let side = |wanted, seen| Side {
+            wanted: web(wanted),
+            jobs: [("web".parse().unwrap(), seen)].into(),
+            ..Side::default()
+        };
+        let step = |replaces_broken, old, new| {
+            let timeout = Duration::from_secs(120);
+            let order = Order { replaces_broken, timeout, original: web(3), target: web(3), ..Order::default() };
+            let (observed, mut effects) = (Observed { old, new, ..Observed::default() }, Vec::new());
+            Deployer::new(order).observe(Instant::START, observed, &mut effects);
+            effects.into_iter().find(Effect::acts)
+        };
+        let seen = |up, blocked, stopping| Seen { up, blocked, stopping, ..Seen::default() };
+        let (full, short) = (side(3, seen(3, 0, 0)), side(3, seen(1, 2, 0)));
+        assert_eq!(step(true, full.clone(), short.clone()), Some(Effect::SetFormations { old: web(1), new: web(3) }));
+        assert_eq!(step(false, full.clone(), short.clone()), None);
+        assert_eq!(step(true, side(1, seen(1, 0, 2)), short), None, "the first two are still stopping");
+        assert_eq!(step(true, full, side(3, seen(0, 3, 0))), None, "nothing else would answer");
     }
 }

@@ -151,6 +151,12 @@ impl Report<'_> {
                 notes.push(format!("{kind} has no jobs; to start one: `slipway scale {kind}=1 --app {app}`"));
             }
             notes.extend(self.only_port_is_checked(kind, spec).filter(|_| is_new_code));
+            if is_new_code && self.has_only_image_check(kind, spec) {
+                notes.push(format!(
+                    "web is checked by the image's HEALTHCHECK, and not by its home page; \
+                     `slipway process set web --no-healthcheck --app {app}` refuses a release that breaks that page"
+                ));
+            }
             if is_new_code && spec.args.is_empty() && !spec.overrides.is_empty() {
                 notes.push(format!("{kind} runs the command that was set for it: {}", self.command(spec)));
             }
@@ -219,6 +225,15 @@ impl Report<'_> {
             }
         }
         notes
+    }
+
+    /// Whether the image's check takes the place of the default check of `web`, without anybody having asked for that.
+    fn has_only_image_check(&self, kind: &ProcessType, spec: &ProcessSpec) -> bool {
+        let has_check =
+            self.image.and_then(|image| image.healthcheck.as_ref()).is_some_and(|check| check.test.len() > 1);
+        let has_own = spec.check.is_some() || spec.ports.first().is_some_and(|port| port.check.is_some());
+        let is_default = spec.image_check.is_none() && spec.init.is_some() && spec.container.is_none();
+        kind.as_str() == "web" && has_check && is_default && !has_own
     }
 
     /// The note about a TCP check of `web` that a longer start timeout may have brought along, as it did in 0.1.0.
@@ -423,7 +438,14 @@ impl Report<'_> {
 
     fn bad_response(&self, kind: &ProcessType, text: &str) -> Vec<String> {
         let (app, port) = (self.app, self.port(kind));
-        let set = |flag: &str| format!("`slipway process set {kind} --port {port} {flag} --app {app}`");
+        // A setting would be deployed with the running image first, which may have another port.
+        let is_other_image = self.image.is_some()
+            && self.old.is_some_and(|old| can_run(old) && old.artifacts.first() != self.new.artifacts.first())
+            && self.new.processes.get(kind).is_some_and(|spec| spec.ports.is_empty() && spec.container.is_none());
+        let set = |flag: &str| match is_other_image {
+            true => format!("deploy it again by `slipway deploy`, with `--type {kind} -p {port} {flag}`"),
+            false => format!("`slipway process set {kind} --port {port} {flag} --app {app}`"),
+        };
         let mut lines = Vec::new();
         if text.contains(WITHIN_START_TIMEOUT) {
             lines.push(format!("if it starts slowly: {}", set("--start-timeout 5m")));

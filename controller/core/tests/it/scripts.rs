@@ -142,6 +142,7 @@ impl Session {
             warms_up: types("warms-up="),
             may_be_late: types("may-be-late="),
             is_one_way: options.contains(&"one-way"),
+            replaces_broken: false,
             canary: trials(options),
             shared: ["web".parse().unwrap()].into(),
             ..Order::default()

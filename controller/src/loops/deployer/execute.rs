@@ -1,6 +1,7 @@
 //! The effects of a deployment, one transaction each.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 
 use api::cell::{self, ENDED, ONEOFFS};
 use api::discovery::{SHARES, WANTED};
@@ -8,7 +9,7 @@ use api::objects::{ACTIVE_DEPLOYMENTS, APPS, DEPLOYMENTS, RELEASES, WATCHED_DEPL
 use api::releases::{RELEASE_BASES, Reader};
 use controller_core::deployment::{Counts, Report};
 use store_client::table::Row;
-use types::app::{App, Artifact, Deployment, DeploymentStatus, Release, Share, Strategy};
+use types::app::{App, Artifact, Deployment, DeploymentStatus, DetectedPort, Release, Share, Strategy};
 use types::cell::{OneOff, OneOffState};
 use types::host::StopOrder;
 use types::rollout::{CommandState, ReleaseCommand, Watch};
@@ -270,7 +271,12 @@ impl Act<'_> {
 
     /// The new release is the app's; nothing is asked for of the old one any more.
     /// With an `error`, one of its jobs is still starting, and the deployment is recorded as failed.
-    pub(super) fn finish(&self, after: Deployment, error: Option<String>) -> Result<Deployment, ApiError> {
+    pub(super) fn finish(
+        &self,
+        after: Deployment,
+        ports: &BTreeMap<ProcessType, u16>,
+        error: Option<String>,
+    ) -> Result<Deployment, ApiError> {
         let status = if error.is_some() { DeploymentStatus::Failed } else { DeploymentStatus::Complete };
         let mut after = Deployment { error, ..Act::ended(after, status) };
         // That watch may have ended by itself meanwhile.
@@ -295,6 +301,7 @@ impl Act<'_> {
             app.release = Some(release.id.clone());
             app.updated_at = Some(now_text());
             tasks::follow(self.controller, &app, release)?;
+            let change = self.keep_ports(change, &mut app, ports)?;
             let mut change = self.clear(change).with(|txn| APPS.put_in(txn, &[app.id.as_str()], &app));
             let old = after.old_release.as_ref().filter(|old| **old != release.id).map(ReleaseId::as_str);
             let sleeps = !app.wake.is_empty() && after.processes.values().all(|count| *count == 0);
@@ -314,6 +321,30 @@ impl Act<'_> {
         })?;
         log::info!(deployment:% = after.id, app:% = after.app; "deployment complete");
         Ok(after)
+    }
+
+    /// Record the ports that hosts chose for the new release, and have its later jobs use them.
+    fn keep_ports(
+        &self,
+        change: Change,
+        app: &mut App,
+        ports: &BTreeMap<ProcessType, u16>,
+    ) -> Result<Change, ApiError> {
+        let release = &self.subject.new.0;
+        let before = app.detected_ports.clone();
+        let is_unset = |kind: &ProcessType| release.processes.get(kind).is_some_and(|process| process.ports.is_empty());
+        app.detected_ports.retain(|kind, _| is_unset(kind));
+        let Some(artifact) = release.artifacts.first() else { return Ok(change) };
+        for (kind, port) in ports.iter().filter(|(kind, _)| is_unset(kind)) {
+            app.detected_ports.insert(kind.clone(), DetectedPort { artifact: artifact.clone(), port: *port });
+        }
+        let id = [app.id.as_str(), release.id.as_str()];
+        if ports.is_empty() || app.detected_ports == before {
+            return Ok(change);
+        }
+        let Some(row) = api::cell::FORMATIONS.get(&self.controller.store, &id)? else { return Ok(change) };
+        let spec = formations::with_detected_ports(app, release, row.value);
+        Ok(change.with(|txn| api::cell::FORMATIONS.put_in(txn, &id, &spec)))
     }
 
     /// The watch over a deployment that has replaced a running, older release. The platform's own apps have their releases chosen

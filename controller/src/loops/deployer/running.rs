@@ -292,8 +292,12 @@ impl Running {
                 self.words = job.map_or(LogTail::None, |job| log_tail::ask(context, &after, job));
                 after
             }
-            Effect::Finish => act.finish(self.with_notes(context, after), None)?,
-            Effect::LeaveRunning(reason) => act.finish(after, Some(reason.to_string()))?,
+            Effect::Finish => {
+                let ports = context.mirror.chosen_ports(&self.record);
+                let ports = ports.into_iter().map(|(kind, port)| (kind.clone(), port)).collect();
+                act.finish(self.with_notes(context, after), &ports, None)?
+            }
+            Effect::LeaveRunning(reason) => act.finish(after, &[].into(), Some(reason.to_string()))?,
             Effect::Fail(_) if self.words.awaited().is_some() => {
                 // Who hears that it failed is to read why. Its machine comes to the same end again.
                 self.retry_at = self.words.awaited();
@@ -312,7 +316,15 @@ impl Running {
     fn with_notes(&self, context: &Context<'_>, mut after: Deployment) -> Deployment {
         let report = self.subject.report(&self.record);
         let ports = context.mirror.chosen_ports(&self.record);
-        after.progress.notes.extend(ports.into_iter().map(|(kind, port)| report.chosen_port(kind, port)));
+        for (kind, port) in ports {
+            if let Some(before) = self.subject.app.detected_ports.get(kind).filter(|before| before.port != port) {
+                after
+                    .progress
+                    .notes
+                    .push(format!("warning: {kind} received requests on port {} until now", before.port));
+            }
+            after.progress.notes.push(report.chosen_port(kind, port));
+        }
         let answers = context.mirror.first_answers(&self.record);
         let ended = answers.iter().filter(|(_, (.., first))| !first.loops);
         after.progress.answers.extend(ended.map(|(kind, (.., first))| ((*kind).clone(), first.answer)));

@@ -217,6 +217,7 @@ fn blog() -> types::app::App {
         replaced_volumes: std::collections::BTreeMap::new(),
         service_prefix: None,
         protected: false,
+        detected_ports: [].into(),
         created_at: None,
         updated_at: None,
     }
