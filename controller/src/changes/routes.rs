@@ -272,6 +272,19 @@ pub(crate) fn hand_over(
     guard_previews(controller, to.id.as_str(), &route, &Audience::default())
 }
 
+/// Refuse to delete an app while another has a path of one of its domains, which would lose its certificate.
+pub(crate) fn check_no_paths_of_others(controller: &Controller, app: &App) -> Result<(), ApiError> {
+    for route in routes::of_app(&controller.store, app)?.iter().filter(|route| route.owns_domain()) {
+        let all = routes::of_domain(&controller.store, &route.domain)?;
+        if let Some(other) = all.iter().find(|other| other.app() != route.app()) {
+            let text =
+                format!("another app has the route {}{}, which needs that of {}", other.domain, other.path, app.name);
+            return Err(ApiError::new(Code::Conflict, text).hint("remove the path routes of the domain first"));
+        }
+    }
+    Ok(())
+}
+
 pub(crate) fn delete(controller: &Controller, caller: &Caller, at: RouteRef<'_>) -> Result<Deleted, ApiError> {
     let (id, _) = controller.writer.commit(caller, || {
         let (app, route) = find(controller, at)?;

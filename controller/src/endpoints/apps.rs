@@ -99,6 +99,7 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
     if app.preview.is_some() {
         return changes::previews::end(controller, call.into(), &app, "it was deleted");
     }
+    changes::routes::check_no_paths_of_others(controller, &app)?;
     if !call.flag("purge") {
         return changes::trash::delete::unshared_app(controller, call.into(), &app);
     }

@@ -285,3 +285,16 @@ fn requests_fail_at_once_for_a_lost_volume_and_wait_while_it_is_held() {
     api::cell::VOLUMES.put(&world.store, &[&row.id], &row.value, None).unwrap();
     wait_until("routers let requests wait", LIMIT, || (!is_blocked()).then_some(()));
 }
+
+#[test]
+fn app_is_not_deleted_from_under_the_path_of_another() {
+    let (world, _) = tenants();
+    add(&world.client, "blog", json!({ "domain": "www.example.com" })).unwrap();
+    add(&world.client, "shop", json!({ "domain": "www.example.com", "path": "/shop/" })).unwrap();
+    let cli = world.cli();
+    for command in ["delete blog --yes", "delete blog --yes --purge"] {
+        crate::world::cli::has(&cli.fails(command), &["another app has the route www.example.com/shop/"]);
+    }
+    cli.ok("delete shop --yes");
+    cli.ok("delete blog --yes");
+}
