@@ -183,9 +183,10 @@ fn state_of(site: &Site, view: &View, archive: &Archive) -> Vec<(&'static str, S
         Err(error) => return vec![(WARNING, format!("backups fail: {}", os::text::chain(&error)))],
     };
     let own = restorable(&lineage, view);
-    let mut rows = Vec::from_iter(
-        own.first().map(|first| ("backups", format!("{}, restorable from {}", own.len(), time(first.ended_ms)))),
-    );
+    let mut rows = Vec::from_iter(own.first().map(|first| {
+        let from_ms = first.ended_ms.max(view.wanted.moved_in_ms.unwrap_or(0));
+        ("backups", format!("{}, restorable from {}", own.len(), time(from_ms)))
+    }));
     if own.last().is_none_or(|last| last.epoch != epoch(view)) {
         rows.push((WARNING, "there is no backup of the current data yet".to_owned()));
     }

@@ -95,6 +95,7 @@ pub(crate) fn import(context: &Context, args: &Import) -> Result<()> {
         endpoints::require_guards(&controller.call(&endpoints::STATUS, &[], &())?.data)?;
     }
     let withheld = databases::separate(context, &controller, &mut contents)?;
+    let absent = databases::without_absent(&controller, &mut contents)?;
     warn_of_architecture(&controller, &mut contents, &name);
     let (mut new, mut notes) = request::build(&contents, &name, &front.domain, artifacts(&controller, &contents)?);
     if new.private {
@@ -116,6 +117,18 @@ pub(crate) fn import(context: &Context, args: &Import) -> Result<()> {
     if let Some(deployment) = &imported.deployment {
         follow(&controller, &app, deployment, new.scale.as_ref())?;
     } else if new.release.is_some() {
+        for kind in absent.iter().map(|kind| kind.as_str()) {
+            term::note(&format!(
+                "nothing runs yet: the {kind} database of {} is not in this cluster",
+                contents.app.name
+            ));
+            term::note(&format!("next: slipway resource add {kind} --app {name}"));
+        }
+        if !absent.is_empty() {
+            term::note(
+                "that gives values to the database's own variables among those below; add `--from FILE` to load a dump",
+            );
+        }
         explain_missing_values(&contents, &name, &withheld);
     }
     let app = controller.call(&endpoints::APP, &[app.id.as_str()], &())?;

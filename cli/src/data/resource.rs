@@ -210,7 +210,11 @@ pub(crate) fn resource(context: &Context, args: Resources) -> Result<()> {
             term::out(&format!("Removed {}", found.id));
             purge.explain(&controller, |entry| entry.name == name);
             let env = context.release(&controller, &app)?.map(|release| release.env).unwrap_or_default();
-            let kept = Vec::from_iter(found.env.keys().filter(|name| env.contains_key(*name)).map(String::as_str));
+            // One that leads to another datastore is in use.
+            let is_left = |key: &&String| {
+                env.get(*key).is_some_and(|value| value.contains(&name) || !value.contains(".internal"))
+            };
+            let kept = Vec::from_iter(found.env.keys().filter(is_left).map(String::as_str));
             if !kept.is_empty() {
                 term::note(&format!(
                     "variables with other values than the resource's were kept; to remove them: slipway env unset {}",

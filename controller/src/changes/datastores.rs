@@ -76,6 +76,14 @@ pub(crate) fn set(wanted: &mut Datastore, name: &str, value: &str) -> Result<(),
     controller_core::datastore::set(wanted, name, &zone)
 }
 
+/// Refuse a time at which a datastore was still being filled from another server. Its sequences, for one, were not copied yet.
+pub(crate) fn check_complete(datastore: &Datastore, at_ms: u64) -> Result<(), ApiError> {
+    let Some(moved_ms) = datastore.moved_in_ms.filter(|moved_ms| at_ms < *moved_ms) else { return Ok(()) };
+    let earliest = os::clock::WallTime::from_unix_millis(moved_ms);
+    let text = format!("{} was still being moved in at that time, and had only a part of its data", datastore.name);
+    Err(Fault::DatastoreFailed.error(text).hint(format!("the earliest time is {earliest}")))
+}
+
 /// A moment that has been, or `now`, in milliseconds since 1970.
 pub(crate) fn moment(field: &str, text: &str) -> Result<u64, ApiError> {
     if text == "now" {
@@ -298,6 +306,7 @@ fn origin(
             if parent.wanted.temporary {
                 return Err(no_archive(&parent));
             }
+            at.map(|at_ms| check_complete(&parent.wanted, at_ms)).transpose()?;
             wanted.origin = Some(Origin { history: new.fork_history.unwrap_or(parent.history()), chosen: true });
             let mut release = secrets::open(controller, datastores::running(controller, &parent.wanted.app)?.1)?;
             at = if at.is_some() { at } else { fork::present(&parent)? };

@@ -239,6 +239,11 @@ fn preview_follows_a_route_whose_guards_are_tightened() {
         types::audience::Audience::of_policy(&world.client.call(&endpoints::ROUTES, &[app], &()).unwrap()[0].policy)
     };
     assert_eq!(guards(preview.as_str()), guards("blog"));
+    // It has no route for the path, so all of it refuses those addresses.
+    cli.ok("route add blog.example.org/staff deny=198.51.100.9");
+    let new = endpoints::NewPreview { branch: "later".into(), ..Default::default() };
+    let later = world.client.call(&endpoints::PREVIEW_CREATE, &["blog"], &new).unwrap().name;
+    assert!(guards(later.as_str()).deny.contains("198.51.100.9".parse().unwrap()));
 }
 
 #[test]
@@ -287,6 +292,11 @@ fn imported_copy_does_not_share_a_database_unnoticed() {
     assert!(world.jobs("own").is_empty());
     has(&world.cli().ok(&format!("import -f {file} --name shared")), &["warning: the copy will write to redis-"]);
     has(&world.cli().ok("link --app shared"), &["redis-"]);
+    // As if the file came from another cluster.
+    let foreign = "--env REDIS_URL=redis://u1:secret@leader.redis-0a1b2c3d.internal:6379";
+    let output = world.cli().ok(&format!("import -f {file} --name moved {foreign}"));
+    has(&output, &["the redis database of blog is not in this cluster", "slipway resource add redis --app moved"]);
+    assert!(world.jobs("moved").is_empty());
 
     cli.ok(&format!("resource detach {}", redis.id));
     has(&cli.ok("rollback"), &["that release uses redis-", "slipway resource attach"]);

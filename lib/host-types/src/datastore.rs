@@ -110,6 +110,9 @@ pub struct Datastore {
     pub keep_days: u16,
     /// The latest target time of a pending restore, in Unix milliseconds.
     pub mark_ms: u64,
+    /// The time at which a move from another server had copied all data, in Unix milliseconds. Earlier backups have only a part of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_in_ms: Option<u64>,
     /// The history that its backups belong to: 0 for an original, and a unique number for a copy that was restored from a
     /// cluster's backup.
     #[serde(default)]
@@ -153,6 +156,7 @@ impl Datastore {
             extensions: BTreeSet::new(),
             keep_days: 7,
             mark_ms: 0,
+            moved_in_ms: None,
             history: 0,
             origin: None,
             postgres: PostgresSpec::default(),

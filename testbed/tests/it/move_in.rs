@@ -229,17 +229,33 @@ fn cluster_postgres_without_replication_is_rehearsed_or_loaded_from_a_dump() {
     );
     has(&blog(host, "resource add postgres --from DATABASE_URL").failed(), &["view public.counted", "SET search_path"]);
     source.sql("drop function total cascade");
+    source.sql_as_admin("select lo_create(70001)");
+    has(&blog(host, "resource add postgres --from DATABASE_URL").failed(), &["cannot read all large objects"]);
+    source.sql_as_admin("select lo_unlink(70001)");
+    source.sql(
+        "create schema app; create function app.settle() returns int language sql security definer as 'select 1'; \
+         revoke execute on function app.settle from public; create policy own on accounts using (current_user <> 'shop')",
+    );
     let _ = blog(host, "env set REJECTS_NEW=1").ok();
     let load = Load::start(host, 20);
-    has(&follow_guide(host, "Start the move", source), &["it cannot be followed", "Expect blog to be down for"]);
+    let started = follow_guide(host, "Start the move", source);
+    has(&started, &["it cannot be followed", "Expect blog to be down for"]);
+    has(&started, &["from PUBLIC again: app.settle", "test the user in: public.accounts"]);
     has(&blog(host, "resource add postgres --finish").failed(), &["was not deployed"]);
     let _ = load.stop();
     let _ = blog(host, "env unset REJECTS_NEW").ok();
     let load = Load::start(host, 20);
+    let during = os::clock::wall();
     has(&follow_guide(host, "Finish the move", source), &["all are equal"]);
     let visits = load.stop();
     visits.assert_kept(host, source);
     report_estimate(host, "postgres", visits.longest_wait);
+    let schema = host.slipway(&["--app", "blog", "pg", "psql", "--", "-Atc", "select current_schema()"]).ok();
+    assert_eq!(schema, "public\n");
+    source.sql("drop schema app cascade");
+    for command in ["restore --yes", "fork"] {
+        has(&blog(host, &format!("pg {command} --at {during}")).failed(), &["was still being moved in"]);
+    }
 
     let back = |host: &Cluster| {
         let _ = blog(host, "scale web=0").ok();

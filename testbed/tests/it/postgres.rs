@@ -211,6 +211,17 @@ fn newer_dump(host: &Cluster, shop: &Database) {
     let _ = host.inside("sh", &["-c", dump, shell::binary().to_str().unwrap(), &file]).ok();
     let _ = restore(host, shop, &file).ok();
     assert_eq!(shop.sql(host, "select body, current_setting('server_version') like '15.%' from notes").ok(), "one|t\n");
+
+    // Another database of the server is named, and can be dumped and restored. The rest of the script stays in its input.
+    let script = r#"export SLIPWAY_APP=source; "$0" pg psql -- -qc 'create database app_queue' </dev/null
+        "$0" pg psql -- -d app_queue -qc 'create table chores as select 7' </dev/null
+        echo unread | { "$0" pg dump 2>&1 >/dev/null; cat; }
+        "$0" pg dump -- -d app_queue >"$1"; "$0" pg psql -- --dbname=app_queue -qc 'delete from chores' </dev/null
+        "$0" pg restore --yes -- -d app_queue <"$1"
+        "$0" pg psql -- -d app_queue -Atc 'table chores'; "$0" pg psql -- -Atc "select to_regclass('chores') is null""#;
+    let printed = host.inside("sh", &["-ec", script, shell::binary().to_str().unwrap(), &file]).ok();
+    assert!(printed.contains("and not app_queue; add -- -d NAME to dump one of those\nunread\n"), "{printed}");
+    assert!(printed.ends_with("7\nt\n"), "{printed}");
     source.remove(host);
 }
 

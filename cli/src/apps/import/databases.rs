@@ -1,8 +1,9 @@
-//! Keeps a copy within one cluster from using the databases of its original unnoticed.
+//! Keeps a copy within one cluster from using the databases of its original unnoticed, and one in another from starting without them.
 
 use anyhow::Result;
 use api::controller as endpoints;
 use rpc::Client;
+use types::datastore::Kind;
 use types::provider::Resource;
 use types::secret::HIDDEN;
 
@@ -50,6 +51,36 @@ pub(super) fn separate(context: &Context, controller: &Client, contents: &mut Co
         }
     }
     Ok(withheld)
+}
+
+/// Take out the variables of each datastore that the export's app had in another cluster. Returns their engines.
+pub(super) fn without_absent(controller: &Client, contents: &mut Contents) -> Result<Vec<Kind>> {
+    let mut absent = Vec::new();
+    for kind in Kind::ALL {
+        let variable = format!("{}_URL", kind.engine().variable_prefix);
+        let url = contents.release.as_ref().and_then(|release| release.env.get(&variable));
+        let Some(name) = url.and_then(|url| datastore_in(url, kind)) else { continue };
+        // A caller who may not see a datastore of this cluster cannot link to it either.
+        match controller.call(&endpoints::APP, &[&name], &()) {
+            Err(error) if error.is_not_found() => absent.push(kind),
+            found => {
+                found?;
+                continue;
+            }
+        }
+        contents.links.retain(|link| link.as_str() != name);
+        for (_, value) in contents.environments().flatten().filter(|(_, value)| value.contains(&name)) {
+            HIDDEN.clone_into(value);
+        }
+    }
+    Ok(absent)
+}
+
+/// The name of the built-in datastore that a URL leads to, such as `postgres-1a2b3c4d`.
+fn datastore_in(url: &str, kind: Kind) -> Option<String> {
+    let (host, _) = url.rsplit_once("@leader.")?.1.split_once(".internal:")?;
+    let id = host.strip_prefix(kind.as_str())?.strip_prefix('-')?.get(..8)?;
+    Some(format!("{}-{id}", kind.as_str()))
 }
 
 /// Without a terminal, a caller who can link to the database shares it, as in every release.

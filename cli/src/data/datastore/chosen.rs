@@ -173,7 +173,15 @@ impl<'a> Chosen<'a> {
                 let pairs = settings.iter().map(|text| {
                     crate::support::context::pair(text).map(|(name, value)| (name.to_owned(), value.to_owned()))
                 });
-                self.change("Changing settings", &DatastoreChange::Set(pairs.collect::<Result<_, _>>()?))
+                let pairs: types::app::Map = pairs.collect::<Result<_, _>>()?;
+                let is_on = |value: &String| ["on", "true", "yes", "1"].contains(&value.to_lowercase().as_str());
+                if pairs.get("require_tls").is_some_and(is_on) {
+                    term::note(
+                        "warning: this applies to your apps too, from their next connection on; many drivers, such as those for Node.js, \
+                         use TLS only if they are told to; require_tls=off undoes it",
+                    );
+                }
+                self.change("Changing settings", &DatastoreChange::Set(pairs))
             }
             Verb::Restart => self.change("Restarting the members", &DatastoreChange::Restart),
             Verb::Switchover { member: None } => self.change("Switching over", &DatastoreChange::Switchover(None)),
@@ -297,10 +305,11 @@ impl<'a> Chosen<'a> {
         let (tty, (tty_columns, tty_lines)) = (run::has_terminal(), run::size());
         let url =
             self.resource.env.iter().filter(|(name, _)| name.ends_with("_URL")).min_by_key(|(name, _)| name.len());
-        let script = format!(
-            "{}{line} \"$@\"",
-            if status.view.wanted.kind.engine().has_major_versions { include_str!("path.sh") } else { "" }
-        );
+        let prelude = match self.kind {
+            Kind::Postgres => concat!(include_str!("path.sh"), include_str!("pg/database.sh")),
+            Kind::Redis | Kind::Mysql => "",
+        };
+        let script = format!("{prelude}{line} \"$@\"");
         let request = NewJob {
             id: os::entropy::uuid(),
             artifacts: status.artifacts.iter().map(ToString::to_string).collect(),

@@ -100,6 +100,13 @@ struct Upgrade {
     major: bool,
 }
 
+/// `chosen` is set by `database.sh`.
+const DUMP: &str = r#"[ -n "$chosen" ] || psql -d "$URL" -XAtc "
+    select 'warning: this dump has only the database ' || current_database() || ', and not ' || string_agg(datname, ', ' order by datname)
+        || '; add -- -d NAME to dump one of those'
+    from pg_database where not datistemplate and datname not in (current_database(), 'postgres') having count(*) > 0" >&2
+pg_dump -d "$URL" --format=custom --no-owner --no-acl"#;
+
 /// Serve `dump` and `logs` from the member on this host, if the store has no quorum.
 fn without_quorum(context: &Context, args: &Pg) -> Result<Option<ExitCode>> {
     let which = args.which.resource.as_deref();
@@ -123,8 +130,7 @@ pub(crate) fn pg(context: &Context, args: Pg) -> Result<ExitCode> {
             bail!(no_terminal("slipway pg restore < FILE"))
         }
         PgVerb::Dump(passed) => {
-            let dump = r#"pg_dump -d "$URL" --format=custom --no-owner --no-acl"#;
-            return chosen.dump_with(&[include_str!("pg/dump.sh"), dump].concat(), passed);
+            return chosen.dump_with(DUMP, passed);
         }
         PgVerb::Restore { at: None, consent, passed } => return restore(&chosen, consent, passed),
         PgVerb::Any(Verb::Set { settings }) => set(&chosen, settings),

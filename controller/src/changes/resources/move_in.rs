@@ -63,7 +63,11 @@ pub(super) fn begin(
     let mut source = asked.from.as_ref().map(|from| source_url(controller, app, &from.0)).transpose()?;
     let url = source.as_deref().map(DatabaseUrl::parse).transpose()?;
     url.as_ref().map_or(Ok(()), |url| check_source(url, kind))?;
-    check_variables(&all_variables(controller, app)?, &main, url.as_ref())?;
+    let env = all_variables(controller, app)?;
+    check_variables(&env, &main, url.as_ref())?;
+    if let Some((from, url)) = asked.from.as_ref().zip(url.as_ref()) {
+        check_is_same_database(&env, &main, (&from.0, url))?;
+    }
     secrets::seal_texts(controller, id, source.iter_mut())?;
     let now_ms = os::clock::wall().unix_millis();
     let progress = MoveIn {
@@ -94,6 +98,23 @@ pub(super) fn begin(
 pub(crate) fn check_variables(env: &Map, main: &str, source: Option<&DatabaseUrl>) -> Result<(), ApiError> {
     check_logins(env, main, source)?;
     source.map_or(Ok(()), |source| check_url_is_read(env, main, source))
+}
+
+/// Refuse to give `main` the copy of another database than its own. `from` is the source as it was given. Another address alone may be
+/// that of a pool, so it counts only for a Redis that the app has under another name.
+fn check_is_same_database(env: &Map, main: &str, (from, source): (&str, &DatabaseUrl)) -> Result<(), ApiError> {
+    let Some(own) = env.get(main).and_then(|value| DatabaseUrl::parse(value).ok()) else { return Ok(()) };
+    let is_other = match source.kind {
+        Kind::Redis => env.contains_key(from) && (&own.host, own.port) != (&source.host, source.port),
+        Kind::Postgres | Kind::Mysql => own.database != source.database,
+    };
+    if !is_other {
+        return Ok(());
+    }
+    let text = format!("{main} leads to another database than the source, and the move would replace its value");
+    Err(Fault::Conflict.error(text).hint(format!(
+        "give the new database its own variables with --as NAME; if both lead to the same data, set {main} to the source's URL first"
+    )))
 }
 
 /// Refuse a move after which the app would go on writing to the source, because it has only its host in a variable.
@@ -213,4 +234,21 @@ pub(crate) fn finish(
         }
     })?;
     Ok(operation)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn second_database_does_not_take_the_variable_of_the_first() {
+        let is_refused = |own: &str, from: &str, source: &str| {
+            let env = Map::from([("MAIN_URL".to_owned(), own.to_owned()), ("OTHER_URL".to_owned(), source.to_owned())]);
+            check_is_same_database(&env, "MAIN_URL", (from, &DatabaseUrl::parse(source).unwrap())).is_err()
+        };
+        assert!(is_refused("postgres://u:p@one/main", "OTHER_URL", "postgres://u:p@one/ledger"));
+        assert!(!is_refused("postgres://u:p@pool:6432/main", "OTHER_URL", "postgres://u:p@one/main"));
+        assert!(is_refused("redis://:p@one:6379", "OTHER_URL", "redis://:p@two:6379"));
+        assert!(!is_refused("redis://:p@inside:6379", "redis://:p@outside:6379", "redis://:p@outside:6379"));
+    }
 }

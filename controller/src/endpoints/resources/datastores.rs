@@ -122,8 +122,9 @@ pub(crate) fn change(
             }
             DatastoreChange::Restore(at) => {
                 datastore_restore::check_reachable(controller, &view)?;
-                let restore =
-                    request(Action::Renew(Source::Backup(Some(changes::datastores::moment("restore", at)?))))?;
+                let at_ms = changes::datastores::moment("restore", at)?;
+                changes::datastores::check_complete(&view.wanted, at_ms)?;
+                let restore = request(Action::Renew(Source::Backup(Some(at_ms))))?;
                 change = datastore_restore::begin(controller, change, &view, restore, &call.by().name)?;
                 wanted.request = Some(restore);
             }

@@ -22,6 +22,25 @@ const SERVER: &str = "select json_build_object(\
     'locale', datcollate, 'has_libc_order', coalesce(to_jsonb(d) ->> 'datlocprovider', 'c') <> 'i', \
     'extensions', array(select extname from pg_extension)) from pg_database d where datname = current_database()";
 
+/// Queries for the objects whose protection depends on the source's roles, which the new database lacks, each with its warning.
+const ROLE_WARNINGS: [(&str, &str); 2] = [
+    (
+        "select distinct polrelid::regclass from pg_policy \
+         where concat(pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid)) ~* 'current_user|session_user|current_role|has_role'",
+        "the app's user is called `app` here, so it may get other rows from the policies that test the user in",
+    ),
+    (
+        "select oid::regproc from pg_proc own where prosecdef and not has_function_privilege('public', oid, 'execute') \
+         and not exists (select from pg_depend where objid = own.oid and deptype = 'e')",
+        "every login here, also a read-only one, can run these SECURITY DEFINER functions until you revoke EXECUTE from PUBLIC again",
+    ),
+];
+
+const HAS_HIDDEN_LARGE_OBJECT: &str = "select exists (select from pg_largeobject_metadata \
+    where not pg_has_role(lomowner, 'usage') and not exists (select from aclexplode(lomacl) \
+    where privilege_type = 'SELECT' and (grantee = 0 or pg_has_role(grantee, 'usage')))) \
+    and not current_setting('lo_compat_privileges')::bool";
+
 /// The tables of extensions in which users keep rows, with the condition that selects those.
 const EXTENSION_TABLES: &str = "select name::regclass, condition from pg_extension, unnest(extconfig, extcondition) as own(name, condition) \
      where has_table_privilege(name, 'select')";
@@ -56,10 +75,21 @@ pub(in crate::move_in) fn check(context: &Context) -> Result<Facts> {
             format!("the source's user cannot read all rows of {}; give the URL of one that can", listed(hidden));
         return Err(TaskError::Refused(text));
     }
+    // Reading all tables, as `pg_read_all_data` permits, does not include these.
+    if catalog.has_large_objects && source.value(HAS_HIDDEN_LARGE_OBJECT)? == "t" {
+        let text = "the source's user cannot read all large objects; give the URL of their owner";
+        return Err(TaskError::Refused(text.to_owned()));
+    }
     let (tables, size) = (counted(catalog.tables.len(), "table"), format_size(server.bytes));
     context.report.note(format!("the source is PostgreSQL {major}, with {tables} in {size}"));
     context.report.note("left out: its roles, owners and grants (the app owns everything)".to_owned());
     note_row_security(context, &catalog);
+    for (query, warning) in ROLE_WARNINGS {
+        let names = source.rows(query)?.concat();
+        if !names.is_empty() {
+            context.report.note(format!("warning: {warning}: {}", listed(&names)));
+        }
+    }
     for row in source.rows(EXTENSION_TABLES)? {
         if let [table, condition] = row.as_slice()
             && source.value(&format!("select exists (select from {table} {condition})"))? == "t"
@@ -112,7 +142,7 @@ fn note_row_security(context: &Context, catalog: &Catalog) {
     if !catalog.restricting.is_empty() {
         context.report.note(format!(
             "warning: row security restricts the app in {}, so it is forced there; it then also restricts the app's \
-             migrations and makes `slipway pg dump` fail, but not backups",
+             migrations, views and SECURITY DEFINER functions, and makes `slipway pg dump` fail, but not backups",
             listed(&catalog.restricting)
         ));
     }

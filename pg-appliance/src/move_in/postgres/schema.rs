@@ -149,10 +149,20 @@ pub(super) fn carry_settings(context: &Context) -> Result<()> {
     let (mut source, mut target) = (Psql::source(context)?, Psql::target(context)?);
     let mut theirs = source.pairs(include_str!("settings.sql"))?;
     let ours = target.pairs(include_str!("settings.sql"))?;
-    let user_schema = source.value("select nspname from pg_namespace where nspname = session_user")?;
+    let user_schema = source.value(
+        "select nspname from pg_namespace where nspname = coalesce(nullif(current_setting('slipway.app_user'), ''), session_user)",
+    )?;
+    // "$user" would mean this schema here, and not on the source.
+    let has_app_schema = source.value("select exists (select from pg_namespace where nspname = 'app')")? == "t";
     match theirs.get_mut("search_path") {
         // The app's user has another name here.
         Some(path) if !user_schema.is_empty() => *path = path.replace("\"$user\"", &identifier(&user_schema)),
+        Some(path) if has_app_schema && path == "\"$user\", public" => {
+            *path = "public, extensions, heroku_ext".to_owned()
+        }
+        Some(path) if has_app_schema => {
+            *path = Vec::from_iter(path.split(',').map(str::trim).filter(|part| *part != "\"$user\"")).join(", ");
+        }
         Some(path) if path == "\"$user\", public" => drop(theirs.remove("search_path")),
         _ => {}
     }

@@ -68,6 +68,11 @@ impl Source {
         pg::psql(&self.machine, "host=127.0.0.1 user=postgres dbname=postgres", sql)
     }
 
+    /// Run a statement in the database `shop` as the superuser.
+    pub(super) fn sql_as_admin(&self, sql: &str) {
+        let _ = pg::psql(&self.machine, "host=127.0.0.1 user=postgres dbname=shop", sql).ok();
+    }
+
     pub(crate) fn url(&self) -> String {
         format!("postgres://shop:{PASSWORD}@{}/shop", self.machine.address(5432))
     }

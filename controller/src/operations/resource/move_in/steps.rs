@@ -6,6 +6,7 @@ use controller_core::move_in::{Cause, Job, Switch, needs_job};
 use store_client::{Repeat, Txn};
 use types::app::{Deployment, DeploymentStatus, Release};
 use types::cell::Task;
+use types::datastore::Datastore;
 use types::move_in::{Method, Stage, slot_name};
 use types::resource_operation::{OperationDeployment, OperationPhase};
 use types::rollout::WARMUP_SECS;
@@ -106,7 +107,7 @@ pub(super) fn stop(controller: &Controller, mut now: Snapshot, files: &[String])
 }
 
 pub(super) fn release(controller: &Controller, mut now: Snapshot) -> Result<Change, ApiError> {
-    let change = if let Some(mut deployment) = now.deployment.clone() {
+    let mut change = if let Some(mut deployment) = now.deployment.clone() {
         (deployment.progress.paused_by, deployment.progress.waiting) = (None, None);
         deployments::rewrite(&deployment)
     } else {
@@ -115,6 +116,10 @@ pub(super) fn release(controller: &Controller, mut now: Snapshot) -> Result<Chan
         record_deployment(&mut now, &deployment);
         change
     };
+    if let Some(view) = &now.datastore {
+        let wanted = Datastore { moved_in_ms: Some(os::clock::wall().unix_millis()), ..view.wanted.clone() };
+        change = records::resources::datastores::want(change, &wanted);
+    }
     Ok(now.enter(change, Stage::Deploying))
 }
 
