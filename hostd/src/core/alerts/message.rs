@@ -188,6 +188,9 @@ pub(crate) fn advance(cursor: &mut EventCursor, event: &DeploymentEvent) -> Opti
     }
     if has_started {
         cursor.started.remove(app);
+    } else if *status == DeploymentStatus::Complete && progress.verdict.is_some() {
+        // Each change of its verdict is an event too.
+        return None;
     } else if event.finished_ms.is_some_and(|finished_ms| event.at_ms.saturating_sub(finished_ms) > RESTORED_AFTER_MS) {
         return None;
     }

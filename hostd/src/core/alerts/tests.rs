@@ -167,10 +167,12 @@ fn deployment_has_one_start_and_one_end() {
         (7, "restored", "complete", false, Some(0), None),
         (8, "c", "running", false, None, Some(Started)),
         (9, "c", "complete", false, Some(99_000), Some(Succeeded)),
+        (10, "c", "complete", false, Some(99_000), None),
     ] {
+        let verdict = if number >= 9 { Some(types::verdict::Verdict::default()) } else { None };
         let deployment = json!({
             "id": id, "app": "blog", "new_release": "r", "strategy": types::app::Strategy::OneByOne, "status": status,
-            "deploy_timeout": 1, "progress": {"queued": queued},
+            "deploy_timeout": 1, "progress": {"queued": queued, "verdict": verdict},
         });
         let deployment = serde_json::from_value(deployment).unwrap();
         let event = DeploymentEvent { number, revision: 0, at_ms: 100_000, finished_ms, deployment };
