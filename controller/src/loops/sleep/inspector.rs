@@ -52,7 +52,9 @@ fn reason_to_stay(controller: &Controller, app: &App, kind: &ProcessType) -> Res
     if !jobs.iter().any(|job| job.process_type == *kind && job.state == "up") {
         return Ok(Some("it has no job that is up".to_owned()));
     }
-    if CONDITIONS.get(&controller.store, &[&format!("crash/{}/{kind}", app.id)])?.is_some() {
+    // The row outlasts the problem and its alert, so that a return counts as flapping.
+    let crash = CONDITIONS.get(&controller.store, &[&format!("crash/{}/{kind}", app.id)])?;
+    if crash.is_some_and(|row| row.value.cleared_ms.is_none() || row.value.fired.is_some()) {
         return Ok(Some("it has crashed".to_owned()));
     }
     // A preview's data is a copy.
