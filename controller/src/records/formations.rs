@@ -112,6 +112,8 @@ pub(crate) fn with_detected_ports(app: &App, release: &Release, mut spec: Format
             run.ports.retain(|port| *port != detected.port);
             run.ports.insert(0, detected.port);
         } else {
+            // An image with one exposed port has no other that could open first.
+            run.is_port_known |= run.ports.len() > 1;
             run.ports = vec![detected.port];
         }
     }

@@ -162,6 +162,9 @@ pub struct ImageRun {
     /// Whether the host may choose a port that is not in `ports`, because the image exposes none.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub any_port: bool,
+    /// Whether earlier jobs of the image have opened the only port in `ports`. Any other that opens first is then no sign of a mistake.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub is_port_known: bool,
 }
 
 /// The PID 1 of a job.

@@ -137,6 +137,23 @@ fn ports(cluster: &Cluster) {
     assert_has(&user.ok("port"), "3000 (detected)");
     user.follow(&output, "web receives requests on port 3000", &[("PORT", "3001")]);
     user.assert_serves("hello");
+
+    // The public port opens late if the volume says so: later than a host waits for the better of two ports.
+    let command = "mkdir /staff; echo private >/staff/index.html; httpd -p 8080 -h /staff; \
+                   if [ -e /data/slow ]; then sleep 14; fi; exec httpd -f -p 80 -h /www";
+    let config = json!({ "Cmd": ["sh", "-c", command], "ExposedPorts": { "80/tcp": {}, "8080/tcp": {} } });
+    let user = Shell::new(cluster, "late", Vec::new(), &config);
+    assert_has(&user.ok("deploy late:1 --init -v data:/data"), "web receives requests on port 80;");
+    user.ok("exec web -- touch /data/slow");
+    let job = |user: &Shell<'_>| user.json("ps").as_array().unwrap().iter().find(|job| job["state"] == "up").cloned();
+    let first = job(&user).unwrap();
+    user.ok(&format!("kill {}", first["id"].as_str().unwrap()));
+    let next = testkit::wait_until("the next job", ANSWER, || job(&user).filter(|next| next["id"] != first["id"]));
+    assert_eq!(next["chosen_port"], 80);
+    assert_has(&user.ok("restart"), "web receives requests on port 80;");
+    user.ok("exec web -- rm /data/slow");
+    assert_has(&user.ok("process set web --port 8080"), "still receives requests on its first port, 80");
+    user.assert_serves("hello");
 }
 
 fn workers(cluster: &Cluster) {

@@ -23,6 +23,8 @@ pub(super) struct Candidates {
     /// Never empty, and the most likely first.
     ranked: Vec<u16>,
     any_port: bool,
+    /// Whether earlier jobs have opened the only one.
+    is_known: bool,
     /// The port that the health check connects to, unless it runs a command.
     checked: Option<u16>,
 }
@@ -32,7 +34,12 @@ impl Candidates {
         let service = spec.service.as_ref()?;
         let image = spec.image.as_ref().filter(|image| !image.ports.is_empty())?;
         let checked = (!matches!(service.check.as_ref()?.kind, CheckKind::Exec { .. })).then_some(service.port);
-        Some(Candidates { ranked: image.ports.clone(), any_port: image.any_port, checked })
+        Some(Candidates {
+            ranked: image.ports.clone(),
+            any_port: image.any_port,
+            is_known: image.is_port_known,
+            checked,
+        })
     }
 }
 
@@ -109,9 +116,9 @@ impl Job {
         });
     }
 
-    /// Whether the job listens on a port that will be chosen unless a better one opens.
+    /// Whether the job listens on a port that will be chosen unless a better one opens, or is known to open one.
     pub(super) fn has_usable_port(&self) -> bool {
-        self.active_search().is_some_and(|search| search.best().is_some())
+        self.active_search().is_some_and(|search| search.candidates.is_known || search.best().is_some())
     }
 
     pub(super) fn scan_due(&self) -> Option<Instant> {

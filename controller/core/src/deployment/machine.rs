@@ -227,7 +227,7 @@ impl Deployer {
         }
     }
 
-    /// Lower counts for a broken old release, if new jobs have no host. A process type gives way only once one of its new jobs is up.
+    /// Lower counts for a broken old release, if new jobs have no host. A process type keeps one old job until a new one is up.
     fn make_room(&self, observed: &Observed) -> Option<Counts> {
         if !self.order.replaces_broken {
             return None;
@@ -236,8 +236,9 @@ impl Deployer {
         for (kind, count) in &mut old {
             let new = observed.new.seen(kind);
             let has_settled = observed.old.seen(kind).present() <= *count;
-            if new.up > 0 && has_settled {
-                *count = count.saturating_sub(new.blocked);
+            let kept = if new.up > 0 { 0 } else { (*count).min(1) };
+            if has_settled {
+                *count = count.saturating_sub(new.blocked).max(kept);
             }
         }
         (old != observed.old.wanted).then_some(old)
@@ -555,6 +556,8 @@ mod tests {
         assert_eq!(step(true, full.clone(), short.clone()), Some(Effect::SetFormations { old: web(1), new: web(3) }));
         assert_eq!(step(false, full.clone(), short.clone()), None);
         assert_eq!(step(true, side(1, seen(1, 0, 2)), short), None, "the first two are still stopping");
-        assert_eq!(step(true, full, side(3, seen(0, 3, 0))), None, "nothing else would answer");
+        let none = side(3, seen(0, 3, 0));
+        assert_eq!(step(true, full, none.clone()), Some(Effect::SetFormations { old: web(1), new: web(3) }));
+        assert_eq!(step(true, side(1, seen(1, 0, 0)), none), None, "nothing else would answer");
     }
 }
