@@ -159,7 +159,11 @@ pub(crate) fn pass_on(controller: &Controller, app: &App, before: &Audience) -> 
                     }
                 }
                 route::add_guards(&mut new.policy, guards.clone());
-                route::add_guards(&mut new.policy, Audience::of_policy(&old.policy));
+                let mut earlier = Audience::of_policy(&old.policy);
+                if !new.policy.deny.is_empty() {
+                    earlier.deny = types::ranges::Ranges::NONE;
+                }
+                route::add_guards(&mut new.policy, earlier);
                 if new != *old && !old.policy.public {
                     change = routes::put(change, &preview, &new);
                 }

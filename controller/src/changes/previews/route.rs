@@ -256,7 +256,5 @@ pub(crate) fn add_guards(policy: &mut Policy, guards: Audience) {
     if policy.allow.is_empty() {
         policy.allow = guards.allow;
     }
-    if policy.deny.is_empty() {
-        policy.deny = guards.deny;
-    }
+    policy.deny = policy.deny.with(&guards.deny);
 }
