@@ -272,17 +272,21 @@ pub(crate) fn hand_over(
     guard_previews(controller, to.id.as_str(), &route, &Audience::default())
 }
 
-/// Refuse to delete an app while another has a path of one of its domains, which would lose its certificate.
-pub(crate) fn check_no_paths_of_others(controller: &Controller, app: &App) -> Result<(), ApiError> {
+/// A warning for each path that another app has of a domain of `app`. The domain's certificate goes when `app` is deleted.
+pub(crate) fn paths_of_others(controller: &Controller, app: &App) -> Result<Vec<String>, ApiError> {
+    let mut warnings = Vec::new();
     for route in routes::of_app(&controller.store, app)?.iter().filter(|route| route.owns_domain()) {
-        let all = routes::of_domain(&controller.store, &route.domain)?;
-        if let Some(other) = all.iter().find(|other| other.app() != route.app()) {
-            let text =
-                format!("another app has the route {}{}, which needs that of {}", other.domain, other.path, app.name);
-            return Err(ApiError::new(Code::Conflict, text).hint("remove the path routes of the domain first"));
+        for other in
+            routes::of_domain(&controller.store, &route.domain)?.iter().filter(|other| other.app() != route.app())
+        {
+            let Route { domain, path, .. } = other;
+            warnings.push(format!(
+                "warning: another app still has the route {domain}{path}, which has no certificate until an app has {domain} itself; \
+                 `slipway route add {domain} --app APP` does that"
+            ));
         }
     }
-    Ok(())
+    Ok(warnings)
 }
 
 pub(crate) fn delete(controller: &Controller, caller: &Caller, at: RouteRef<'_>) -> Result<Deleted, ApiError> {

@@ -99,12 +99,15 @@ pub(crate) fn delete(controller: &Controller, call: &Call) -> Result<Deleted, Ap
     if app.preview.is_some() {
         return changes::previews::end(controller, call.into(), &app, "it was deleted");
     }
-    changes::routes::check_no_paths_of_others(controller, &app)?;
+    let mut warnings = changes::routes::paths_of_others(controller, &app)?;
     if !call.flag("purge") {
-        return changes::trash::delete::unshared_app(controller, call.into(), &app);
+        let mut deleted = changes::trash::delete::unshared_app(controller, call.into(), &app)?;
+        deleted.warnings.append(&mut warnings);
+        return Ok(deleted);
     }
     let resources = changes::trash::purge::resources_of(&controller.store, &app)?;
     let deleted = changes::apps::remove(controller, call.into(), &app)?;
     changes::trash::purge::belongings(controller, call.into(), &app.id)?;
-    Ok(Deleted { warnings: changes::trash::purge::at_providers(controller, &resources), ..deleted })
+    warnings.extend(changes::trash::purge::at_providers(controller, &resources));
+    Ok(Deleted { warnings, ..deleted })
 }

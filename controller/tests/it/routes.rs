@@ -287,14 +287,12 @@ fn requests_fail_at_once_for_a_lost_volume_and_wait_while_it_is_held() {
 }
 
 #[test]
-fn app_is_not_deleted_from_under_the_path_of_another() {
+fn delete_warns_of_the_path_of_another_app_and_its_advice_works() {
     let (world, _) = tenants();
     add(&world.client, "blog", json!({ "domain": "www.example.com" })).unwrap();
     add(&world.client, "shop", json!({ "domain": "www.example.com", "path": "/shop/" })).unwrap();
     let cli = world.cli();
-    for command in ["delete blog --yes", "delete blog --yes --purge"] {
-        crate::world::cli::has(&cli.fails(command), &["another app has the route www.example.com/shop/"]);
-    }
-    cli.ok("delete shop --yes");
-    cli.ok("delete blog --yes");
+    crate::world::cli::has(&cli.ok("delete blog --yes"), &["another app still has the route www.example.com/shop/"]);
+    cli.ok("route add www.example.com --app shop");
+    assert!(!cli.ok("delete shop --yes").contains("another app"));
 }
