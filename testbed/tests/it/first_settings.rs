@@ -150,7 +150,8 @@ fn ports(cluster: &Cluster) {
     user.ok(&format!("kill {}", first["id"].as_str().unwrap()));
     let next = testkit::wait_until("the next job", ANSWER, || job(&user).filter(|next| next["id"] != first["id"]));
     assert_eq!(next["chosen_port"], 80);
-    assert_has(&user.ok("restart"), "web receives requests on port 80;");
+    user.ok("restart");
+    user.assert_serves("hello");
     user.ok("exec web -- rm /data/slow");
     assert_has(&user.ok("process set web --port 8080"), "still receives requests on its first port, 80");
     user.assert_serves("hello");
