@@ -50,6 +50,9 @@ fn restore_to_now_goes_by_the_clock_of_the_cluster() {
     let members = postgres(world);
     let cli = world.cli().app("shop").with(CLOCK_OFF, "-3600");
     let before_ms = os::clock::wall().unix_millis();
+    // To the client, this backup is in the future.
+    let ended = os::clock::WallTime::from_unix_millis(before_ms).to_string();
+    members.answer(Tool::Backups, &Rows { columns: vec!["ended".to_owned()], rows: vec![vec![ended]] });
     let (is_ok, text) = beside(&cli, "pg restore --at now --yes", "Going back to", |_| members.finish_request());
     assert!(is_ok, "{text}");
     let action = members.view().wanted.request.unwrap().action;

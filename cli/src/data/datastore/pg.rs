@@ -160,10 +160,10 @@ fn top(chosen: &Chosen<'_>, slow: bool, since: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// Return to a point in time. The controller resolves `now`, since this machine's clock may be behind, and the app still writes.
+/// Return to a point in time. The controller resolves `now`, since the app still writes.
 fn restore_to(chosen: &Chosen<'_>, typed: &str, consent: Consent) -> Result<()> {
     let is_now = typed == "now";
-    let time = if is_now { os::clock::wall() } else { moment(typed)? };
+    let time = if is_now { chosen.now()? } else { moment(typed)? };
     chosen.check_may_restore()?;
     let latest_ms = chosen.reaches(time)?;
     if !consent.yes {
@@ -177,7 +177,7 @@ fn restore_to(chosen: &Chosen<'_>, typed: &str, consent: Consent) -> Result<()> 
     let time: &dyn std::fmt::Display = if is_now { &typed } else { &time };
     chosen.admit_restore(time)?;
     prepare_undo(chosen, latest_ms)?;
-    chosen.go_back(time, Some(os::clock::wall()))
+    chosen.go_back(time, Some(chosen.now()?))
 }
 
 /// Make the present data restorable. That needs a backup of the current epoch; the latest ended at `latest_ms`.
@@ -242,9 +242,9 @@ fn restore(chosen: &Chosen<'_>, consent: Consent, passed: Passed) -> Result<Exit
     consent.confirm_beside_input(&format!("replacing tables of {name} with those of a dump"), name)?;
     chosen.announce("before_load")?;
     // Printed first, because it is needed most after an interruption.
-    let latest_ms = chosen.reaches(os::clock::wall()).unwrap_or(0);
+    let latest_ms = chosen.reaches(chosen.now()?).unwrap_or(0);
     match prepare_undo(chosen, latest_ms) {
-        Ok(()) => chosen.note_undo_of_load(os::clock::wall()),
+        Ok(()) => chosen.note_undo_of_load(chosen.now()?),
         Err(error) => term::note(&format!("warning: this cannot be undone: {error:#}")),
     }
     // A server from an image may be newer than any layer.

@@ -157,7 +157,8 @@ mod tests {
         let slot = serde_json::json!({ "host": "one", "volume": "data", "leaving": false });
         wanted.seats.insert(1, serde_json::from_value(slot).unwrap());
         let view = View { revision: 1, wanted, wanted_revision: 1, state: None, state_revision: 0, members: [].into() };
-        let mut status = DatastoreStatus { view, artifacts: Vec::new(), deployment: None, starting: Vec::new() };
+        let mut status =
+            DatastoreStatus { view, artifacts: Vec::new(), deployment: None, starting: Vec::new(), clock_ms: None };
         assert_eq!(members(&status, Age::Existing)[0][3], "starting");
         status.view.state = Some(ClusterState::default());
         assert_eq!(members(&status, Age::New)[0][3], "starting");

@@ -68,6 +68,12 @@ impl Chosen<'_> {
         format!("{} {:.8}", self.command(), self.resource.id.as_str())
     }
 
+    /// The time in the cluster. Backups go by that clock, and the one of this machine may be wrong.
+    pub(super) fn now(&self) -> Result<WallTime> {
+        let status = self.controller.call(&endpoints::DATASTORE, &path(&self.resource), &())?;
+        Ok(status.clock_ms.map_or_else(os::clock::wall, WallTime::from_unix_millis))
+    }
+
     /// The flags that choose this datastore.
     pub(super) fn target(&self) -> String {
         format!("--app {} --resource {:.8}", self.app.name, self.resource.id.as_str())
@@ -153,8 +159,9 @@ impl Chosen<'_> {
     }
 
     pub(super) fn rollback(&self, args: &Rollback) -> Result<()> {
-        let time = args.time.as_deref().map(moment).transpose()?.unwrap_or_else(os::clock::wall);
-        if time > os::clock::wall() {
+        let now = self.now()?;
+        let time = args.time.as_deref().map(moment).transpose()?.unwrap_or(now);
+        if time > now {
             bail!(
                 Fault::Validation
                     .error(format!("{time} is in the future"))

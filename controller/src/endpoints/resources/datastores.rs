@@ -43,6 +43,7 @@ pub(crate) fn status(controller: &Controller, call: &Call) -> Result<DatastoreSt
         view,
         artifacts: release.artifacts,
         deployment: deployments::of_app(controller, &app)?.into_iter().next(),
+        clock_ms: Some(os::clock::wall().unix_millis()),
     })
 }
 

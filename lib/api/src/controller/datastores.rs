@@ -120,6 +120,9 @@ pub struct DatastoreStatus {
     /// The slots that have no member yet, because their hosts are still fetching or starting their programs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub starting: Vec<u8>,
+    /// The time of the controller, in Unix milliseconds. An earlier controller leaves it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_ms: Option<u64>,
 }
 
 impl DatastoreStatus {
