@@ -27,6 +27,13 @@ pub(crate) fn text(deployment: &Deployment) -> Option<String> {
 pub(crate) fn of_app(newest_first: &[Deployment]) -> Option<String> {
     let deployment = api::verdicts::latest(newest_first)?;
     let line = |one: &Deployment| Some(format!("v{} {}", one.progress.verdict.as_ref()?.version, text(one)?));
+    let newest = &newest_first[0];
+    if newest.progress.undoes.is_some() && newest.status != DeploymentStatus::Complete {
+        let verdict = deployment.progress.verdict.as_ref()?;
+        let state =
+            if newest.status.is_final() { "still runs, since its rollback has failed" } else { "is being rolled back" };
+        return Some(format!("v{} {state}: {}", verdict.version, os::text::plain(&verdict.summary)));
+    }
     let is_back = |one: &&Deployment| one.progress.is_watched_again && one.new_release == newest_first[0].new_release;
     match newest_first.iter().find(is_back).and_then(line) {
         Some(current) if newest_first[0].progress.undoes.is_some() => {
@@ -39,7 +46,9 @@ pub(crate) fn of_app(newest_first: &[Deployment]) -> Option<String> {
 /// The status of a release in the list of releases, taken from its latest deployment.
 pub(crate) fn of_release(app: &App, release: &Release, newest_first: &[Deployment]) -> String {
     let is_current = app.release.as_ref() == Some(&release.id);
-    let mut own = newest_first.iter().filter(|one| one.new_release == release.id);
+    // A rollback that has failed says nothing about the release that it was to bring back.
+    let is_failed_rollback = |one: &Deployment| one.progress.undoes.is_some() && one.status == DeploymentStatus::Failed;
+    let mut own = newest_first.iter().filter(|one| one.new_release == release.id && !is_failed_rollback(one));
     let latest = match (own.next(), own.next()) {
         (Some(rollback), Some(one)) if rollback.progress.undoes.is_some() && one.progress.is_watched_again => Some(one),
         (latest, _) => latest,

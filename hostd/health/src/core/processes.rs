@@ -40,6 +40,16 @@ pub(super) fn check(seen: &Observation, report: &mut Report) {
         return report.skip("deployment/");
     };
     for (id, deployment) in deployments {
+        // The release of an earlier verdict runs until a deployment is complete.
+        if deployment.status != DeploymentStatus::Complete {
+            let verdicts = format!("deployment/{id}/");
+            let age_ms = seen.now_ms.saturating_sub(deployment.changed_ms);
+            if deployment.status == DeploymentStatus::Failed && age_ms > FAILED_DEPLOYMENT_MS {
+                report.expire(verdicts);
+            } else {
+                report.skip(verdicts);
+            }
+        }
         if let Some(found) = of_deployment(objects, id, deployment, seen.now_ms) {
             let is_explained =
                 report.has("controller") || report.has(SCHEDULER) || report.has(&format!("datastore/{id}"));
@@ -319,11 +329,11 @@ fn of_deployment(objects: &Objects, id: &AppId, deployment: &LastDeployment, now
             }
             let cause = detail.lines().next().unwrap_or_default();
             let code = Fault::stamped(cause).unwrap_or(Fault::DeployFailed);
-            (
-                code,
-                format!("the last deployment of {app} failed: {cause}"),
-                "has details; fix the cause and deploy again",
-            )
+            let evidence = match deployment.undone {
+                Some(_) => format!("the automatic rollback of {app} failed, so the bad release still runs: {cause}"),
+                None => format!("the last deployment of {app} failed: {cause}"),
+            };
+            (code, evidence, "has details; fix the cause and deploy again")
         }
         DeploymentStatus::Pending | DeploymentStatus::Running | DeploymentStatus::RollingBack => {
             if age_ms <= deployment.timeout_ms? + STUCK_MS {

@@ -119,13 +119,13 @@ impl Report {
         self.positions.contains_key(id)
     }
 
-    /// Note that a problem is left out only because of its age.
+    /// Note that a problem is left out only because of its age. A final slash makes the id a prefix.
     pub(crate) fn expire(&mut self, id: String) {
         self.expired.insert(id);
     }
 
     pub(crate) fn has_expired(&self, id: &str) -> bool {
-        self.expired.contains(id)
+        self.expired.iter().any(|expired| covers(expired, id))
     }
 
     /// Note that the check of this id did not run. With a final slash, it stands for all ids with that prefix.
@@ -135,7 +135,7 @@ impl Report {
 
     /// Whether the absence of this id from the report means that the problem is absent.
     pub(crate) fn has_checked(&self, id: &str) -> bool {
-        !self.unchecked.iter().any(|prefix| if prefix.ends_with('/') { id.starts_with(prefix) } else { id == prefix })
+        !self.unchecked.iter().any(|prefix| covers(prefix, id))
     }
 
     /// The found conditions with the start times of the stored ones, then the stored ones that were not checked. Only the
@@ -176,4 +176,9 @@ pub(crate) fn unowned(kind: &str, name: &str) -> Subject {
 fn one_line(text: &str) -> String {
     let words = Vec::from_iter(text.split_whitespace());
     os::text::printable(&words.join(" "), EVIDENCE_CHARS_MAX)
+}
+
+/// Whether a pattern is this id, or a prefix of it that ends with a slash.
+fn covers(pattern: &str, id: &str) -> bool {
+    if pattern.ends_with('/') { id.starts_with(pattern) } else { id == pattern }
 }

@@ -178,6 +178,21 @@ fn failed_deployment_expires_unless_another_follows() {
 }
 
 #[test]
+fn verdict_is_resolved_only_by_a_complete_deployment() {
+    let verdict = format!("deployment/{SHOP}/0");
+    let report = |status, ago_ms| {
+        let mut seen = healthy();
+        deploy(&mut seen, status, "late", ago_ms);
+        check(&seen)
+    };
+    assert!(!report(DeploymentStatus::Running, MINUTE).has_checked(&verdict));
+    assert!(!report(DeploymentStatus::Failed, MINUTE).has_checked(&verdict));
+    assert!(report(DeploymentStatus::Failed, 2 * HOUR).has_expired(&verdict));
+    let complete = report(DeploymentStatus::Complete, MINUTE);
+    assert!(complete.has_checked(&verdict) && !complete.has_expired(&verdict));
+}
+
+#[test]
 fn each_worse_release_has_an_alert_of_its_own() {
     let condition = |revision, has_rollback_warning| {
         let mut seen = healthy();
