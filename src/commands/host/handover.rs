@@ -7,6 +7,7 @@ use api::controller as endpoints;
 use cli::support::term;
 use hostd::config::Config;
 use rpc::Client;
+use types::Code;
 use types::host::{Claim, HostState};
 use types::job::Lifecycle;
 
@@ -41,7 +42,10 @@ fn drain(config: &Config) -> Result<()> {
     }
     // A controller from before this endpoint takes every drain for a final one, and would copy databases to other hosts.
     let controller = Client::service(&config.run_dir, endpoints::SERVICE).timeout(Some(CONTROLLER_TIMEOUT));
-    if controller.call(&endpoints::NETWORK, &[], &()).is_err_and(|error| error.is_not_found()) {
+    if controller
+        .call(&endpoints::NETWORK, &[], &())
+        .is_err_and(|error| matches!(error.code(), Some(Code::NoSuchEndpoint | Code::NotFound)))
+    {
         term::note(
             "jobs are not handed over: the controller is of an older version (`slipway restart --app controller`)",
         );
