@@ -131,14 +131,16 @@ impl Refusal {
 
 impl Refusal {
     /// The error code for the reason that rejected the most hosts. Ties go to the reason that an operator can fix
-    /// soonest.
+    /// soonest. Tags and volumes count only if they leave no host: otherwise the cause is what those hosts lack.
     fn fault(&self) -> Fault {
+        let has_suitable_host = self.memory + self.cpu + self.port + self.jobs > 0;
+        let (tags, volume) = if has_suitable_host { (0, 0) } else { (self.tags, self.volume) };
         let open = [
             (self.memory, Fault::NoMemoryLeft),
             (self.cpu, Fault::NoCpuLeft),
             (self.port, Fault::PortInUse),
-            (self.tags, Fault::NoHostFitsTags),
-            (self.volume, Fault::VolumeElsewhere),
+            (tags, Fault::NoHostFitsTags),
+            (volume, Fault::VolumeElsewhere),
             (self.jobs, Fault::NoCapacity),
         ];
         let mut most = (0, Fault::NoHostOpen);

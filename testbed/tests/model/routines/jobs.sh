@@ -49,7 +49,9 @@ _count_of_web() {
 }
 
 ask_for_more_memory_than_any_host_has() {
+  slipway deployments set timeout=10s
   refused no_memory_left slipway process set web memory=900G
+  slipway deployments set timeout=120s
   refused no_memory_left slipway run --limit memory=900G -- true
 }
 
