@@ -142,8 +142,15 @@ fn epoch(view: &View) -> u64 {
 fn restorable(lineage: &Lineage, view: &View) -> Vec<Backup> {
     let ancestry = lineage.own(view.wanted.history, epoch(view)).map(|own| lineage.ancestry(own)).unwrap_or_default();
     let past = ancestry.into_iter().rev();
-    past.flat_map(|(history, until_ms)| history.backups().into_iter().filter(move |backup| backup.ended_ms < until_ms))
-        .collect()
+    let mut backups = Vec::new();
+    for (history, until_ms) in past {
+        backups.extend(history.backups().into_iter().filter(|backup| backup.ended_ms < until_ms));
+    }
+    // Without a log to replay, a backup from during a move has only a part of the data.
+    if !view.wanted.kind.engine().has_log {
+        backups.retain(|backup| backup.begun_ms >= view.wanted.moved_in_ms.unwrap_or(0));
+    }
+    backups
 }
 
 fn histories(lineage: &Lineage, view: &View) -> Rows {

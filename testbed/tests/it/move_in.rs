@@ -121,6 +121,8 @@ fn cluster_move_that_cannot_finish_leaves_the_app_and_its_source_working() {
     let (host, source) = (&host(), &Source::start(1));
     deploy_app(host, source);
     let wrong = format!("resource add postgres --from {}", source.url() + "s");
+    has(&blog(host, &wrong).failed(), &["leads to another database", "--as NAME"]);
+    let wrong = format!("{wrong} --as OTHER");
     has(&blog(host, &wrong).failed(), &["move_in_failed", "does not exist", "stays on its old database"]);
     has(&blog(host, "resource add mysql --from DATABASE_URL").failed(), &["resource add postgres"]);
     has(&blog(host, "resource add postgres --finish").failed(), &["--from SOURCE"]);

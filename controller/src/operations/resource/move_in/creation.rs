@@ -139,8 +139,21 @@ pub(super) fn note_left_behind(
     now.progress.notes.retain(|note| !is_earlier(note));
     files.iter().for_each(|warning| now.note(warning.clone()));
     let (replaced, after) = (replaced_urls(controller, now)?, variables_after(controller, now, resource)?);
-    let left = after.iter().filter(|(name, value)| replaced.iter().any(|server| names_server(name, value, server)));
-    now.progress.left_behind = left.map(|(name, _)| name.clone()).collect();
+    let old = own_source(controller, now, resource, &replaced)?;
+    let is_left = |(name, value): &(&String, &String)| {
+        let is_of_old = old.as_ref().is_some_and(|old| old.env.get(*name) == Some(*value));
+        is_of_old || replaced.iter().any(|server| names_server(name, value, server))
+    };
+    now.progress.left_behind = after.iter().filter(is_left).map(|(name, _)| name.clone()).collect();
+    if let Some(old) = old {
+        now.note(format!(
+            "warning: the source stays a resource of the app and will not be changed; until `slipway resource remove {:.8}`, \
+             `slipway {}` needs --resource {:.8} for the new database",
+            old.id.as_str(),
+            now.kind.engine().command,
+            resource.id.as_str()
+        ));
+    }
     if !now.progress.left_behind.is_empty() {
         now.note(format!(
             "warning: these variables name the old server, and will not be changed: {}; the app must use the new URL instead",
@@ -166,6 +179,22 @@ pub(super) fn note_left_behind(
         }
     }
     Ok(())
+}
+
+/// The source, in plain text, if it is another resource of the same app.
+fn own_source(
+    controller: &Controller,
+    now: &Snapshot,
+    new: &Resource,
+    replaced: &[DatabaseUrl],
+) -> Result<Option<Resource>, ApiError> {
+    for row in resources::of_app(&controller.store, &now.app.id)?.into_iter().filter(|row| row.value.id != new.id) {
+        let other = secrets::open_resource(controller, row.value)?;
+        if other.env.iter().any(|(name, value)| replaced.iter().any(|server| names_server(name, value, server))) {
+            return Ok(Some(other));
+        }
+    }
+    Ok(None)
 }
 
 /// The variables that the app and its process types would have after the move.
