@@ -102,6 +102,8 @@ pub struct Seen {
     pub starting: u32,
     /// Not placed, because no host can run them.
     pub blocked: u32,
+    /// Whether those are blocked by a lack of memory, CPU or room for jobs, which stopping other jobs relieves.
+    pub lacks_capacity: bool,
     /// Known to every router.
     pub up: u32,
     /// Draining or stopping.

@@ -210,10 +210,7 @@ fn plan(
     let how = asked.how;
     let strategy = how.strategy.unwrap_or(app.strategy);
     let mut usual = app.rollout.clone();
-    if !usual.canary.is_empty()
-        && let Some(current) = &app.release
-        && release.original_version() < controller.release(current.as_str())?.value.original_version()
-    {
+    if !usual.canary.is_empty() && goes_back(controller, app, release)? {
         // A rollback must not leave most requests with the release that it is to end.
         usual.canary.clear();
     }
@@ -249,6 +246,17 @@ fn plan(
         deployment.progress.notes.splice(0..0, notes);
     }
     Ok(deployment)
+}
+
+/// Whether a release is older than the one that it will replace, which may still be on its way.
+fn goes_back(controller: &Controller, app: &App, release: &Release) -> Result<bool, ApiError> {
+    let coming = deployments::of_app(controller, app)?.into_iter().find(|one| !one.status.is_final());
+    for id in app.release.iter().cloned().chain(coming.map(|one| one.new_release)) {
+        if release.original_version() < controller.release(id.as_str())?.value.original_version() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn batch_size(app: &App, rollout: &Rollout) -> u32 {

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use api::cell;
 use api::controller::{ScaleRequest, ScaleState};
 use api::discovery::WANTED;
-use api::objects::{FORMATIONS, SCALES};
+use api::objects::{ARTIFACTS, FORMATIONS, SCALES};
 use stdx::IntoTree as _;
 use store_client::table::Row;
 use store_client::{StoreClient, Txn};
 use types::app::{App, Artifact, Deployment, Formation, Release};
 use types::cell::FormationSpec;
+use types::listening::ranked_ports;
 use types::readiness::RedirectRoute;
 use types::route::{Route, RouteKind};
 use types::{ApiError, ProcessType, ServiceName};
@@ -48,7 +49,7 @@ pub(crate) fn put_spec(
     spec: &FormationSpec,
 ) -> Result<Change, ApiError> {
     let id = [app.id.as_str(), release.id.as_str()];
-    let spec = with_detected_ports(app, release, spec.clone());
+    let spec = with_detected_ports(store, app, release, spec.clone())?;
     let spec = &with_usual_answers(store, app, with_routes(store, app, spec)?)?;
     let before = FORMATIONS.get(store, &id)?.and_then(|row| row.value.created_at.or(row.value.updated_at));
     let formation = Formation {
@@ -96,8 +97,13 @@ pub(crate) fn compare_with_old(spec: &mut FormationSpec, deployment: &Deployment
 }
 
 /// Keep the jobs of an image on the port that its deployment found. Otherwise a slow start would send visitors to whichever port opens
-/// first, which may be one for staff. Another image only prefers that port.
-pub(crate) fn with_detected_ports(app: &App, release: &Release, mut spec: FormationSpec) -> FormationSpec {
+/// first, which may be one for staff. Another image that exposes the same ports only prefers that one.
+pub(crate) fn with_detected_ports(
+    store: &StoreClient,
+    app: &App,
+    release: &Release,
+    mut spec: FormationSpec,
+) -> Result<FormationSpec, ApiError> {
     for (kind, detected) in &app.detected_ports {
         let Some(run) = spec.processes.get_mut(kind).and_then(|want| want.template.spec.image.as_mut()) else {
             continue;
@@ -106,7 +112,10 @@ pub(crate) fn with_detected_ports(app: &App, release: &Release, mut spec: Format
             continue;
         }
         if release.artifacts.first() != Some(&detected.artifact) {
-            run.ports.sort_by_key(|port| *port != detected.port);
+            let image = ARTIFACTS.get(store, &[detected.artifact.as_str()])?.and_then(|row| row.value.image);
+            if image.is_some_and(|image| ranked_ports(&image) == run.ports) {
+                run.ports.sort_by_key(|port| *port != detected.port);
+            }
         } else if run.any_port {
             // It exposes no port, so a variable may choose another.
             run.ports.retain(|port| *port != detected.port);
@@ -117,7 +126,7 @@ pub(crate) fn with_detected_ports(app: &App, release: &Release, mut spec: Format
             run.ports = vec![detected.port];
         }
     }
-    spec
+    Ok(spec)
 }
 
 /// Tell the jobs that can wake how their release answers, since they find no other job to ask. Without that, a job whose home page

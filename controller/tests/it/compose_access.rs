@@ -271,7 +271,14 @@ fn hint_after_a_failed_first_build_repeats_persist() {
         let old = release(&[], saved);
         let new = release(&["built"], failed);
         let app = "shop".parse().unwrap();
-        let report = Report { app: &app, deployment: &deployment, old: Some(&old), new: &new, image: Some(&image) };
+        let report = Report {
+            app: &app,
+            deployment: &deployment,
+            old: Some(&old),
+            new: &new,
+            image: Some(&image),
+            detected_ports: &[].into(),
+        };
         let advice = report.advice(&reason).join("\n");
         assert!(advice.contains(&format!("`slipway deploy . --app shop {flags}-- ARGS`")), "{advice}");
     }

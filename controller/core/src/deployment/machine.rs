@@ -237,7 +237,7 @@ impl Deployer {
             let new = observed.new.seen(kind);
             let has_settled = observed.old.seen(kind).present() <= *count;
             let kept = if new.up > 0 { 0 } else { (*count).min(1) };
-            if has_settled {
+            if has_settled && new.lacks_capacity {
                 *count = count.saturating_sub(new.blocked).max(kept);
             }
         }
@@ -551,11 +551,13 @@ mod tests {
             Deployer::new(order).observe(Instant::START, observed, &mut effects);
             effects.into_iter().find(Effect::acts)
         };
-        let seen = |up, blocked, stopping| Seen { up, blocked, stopping, ..Seen::default() };
+        let seen = |up, blocked, stopping| Seen { up, blocked, stopping, lacks_capacity: true, ..Seen::default() };
         let (full, short) = (side(3, seen(3, 0, 0)), side(3, seen(1, 2, 0)));
         assert_eq!(step(true, full.clone(), short.clone()), Some(Effect::SetFormations { old: web(1), new: web(3) }));
         assert_eq!(step(false, full.clone(), short.clone()), None);
         assert_eq!(step(true, side(1, seen(1, 0, 2)), short), None, "the first two are still stopping");
+        let untagged = side(3, Seen { lacks_capacity: false, ..seen(1, 2, 0) });
+        assert_eq!(step(true, full.clone(), untagged), None, "no host would have the tag then either");
         let none = side(3, seen(0, 3, 0));
         assert_eq!(step(true, full, none.clone()), Some(Effect::SetFormations { old: web(1), new: web(3) }));
         assert_eq!(step(true, side(1, seen(1, 0, 0)), none), None, "nothing else would answer");

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use stdx::IntoTree as _;
-use types::app::{Artifact, Deployment, Image, ProcessSpec, Release};
+use types::app::{Artifact, Deployment, DetectedPort, Image, ProcessSpec, Release};
 use types::cell::{STRAY_DATA_HOURS, StrayData};
 use types::job::{CheckKind, DEFAULT_MEMORY_BYTES, DownReason, HealthCheck};
 use types::process::{normal_path, quoted, volume_name};
@@ -62,6 +62,8 @@ pub struct Report<'a> {
     pub new: &'a Release,
     /// The image of the incoming release.
     pub image: Option<&'a Image>,
+    /// The ports that earlier deployments of the app have found.
+    pub detected_ports: &'a BTreeMap<ProcessType, DetectedPort>,
 }
 
 /// Data that a job has written outside its volumes.
@@ -136,7 +138,7 @@ impl Report<'_> {
     /// Returns the warnings and choices that are known before the deployment starts, given the artifacts of both releases.
     #[must_use]
     pub fn notes(&self, artifacts: (&[Artifact], &[Artifact])) -> Vec<String> {
-        let Report { app, deployment, old, new, image } = *self;
+        let Report { app, deployment, old, new, image, .. } = *self;
         if !can_run(new) {
             return Vec::new();
         }
@@ -433,7 +435,15 @@ impl Report<'_> {
 
     fn port(&self, kind: &ProcessType) -> u16 {
         let own = self.new.processes.get(kind).and_then(|spec| spec.ports.first()).map(|port| port.port);
-        own.or_else(|| types::listening::ranked_ports(self.image?).first().copied()).unwrap_or(WEB_PORT)
+        let exposed = || types::listening::ranked_ports(self.image?).first().copied();
+        own.or(self.kept_port(kind)).or_else(exposed).unwrap_or(WEB_PORT)
+    }
+
+    /// The port that an earlier deployment has found for the same image, if none is set.
+    fn kept_port(&self, kind: &ProcessType) -> Option<u16> {
+        let detected = self.detected_ports.get(kind)?;
+        let is_unset = self.new.processes.get(kind)?.ports.is_empty();
+        (is_unset && self.new.artifacts.first() == Some(&detected.artifact)).then_some(detected.port)
     }
 
     fn bad_response(&self, kind: &ProcessType, text: &str) -> Vec<String> {
@@ -449,6 +459,11 @@ impl Report<'_> {
         let mut lines = Vec::new();
         if text.contains(WITHIN_START_TIMEOUT) {
             lines.push(format!("if it starts slowly: {}", set("--start-timeout 5m")));
+            if let Some(kept) = self.kept_port(kind) {
+                lines.push(format!(
+                    "if it no longer listens on port {kept}: `slipway process set {kind} --port PORT --primary --app {app}`"
+                ));
+            }
         }
         lines.push(format!("`slipway log --app {app}` shows its output"));
         if self.old.is_some_and(can_run) && !self.deployment.rollout.accept_worse {

@@ -168,7 +168,14 @@ fn reported<T>(old: Option<&Release>, new: &Release, read: impl Fn(Report<'_>) -
         "processes": { "web": 1 }, "old_processes": { "web": u32::from(old.is_some()) },
     });
     let deployment: Deployment = serde_json::from_value(deployment).unwrap();
-    read(Report { app: &"shop".parse().unwrap(), deployment: &deployment, old, new, image: Some(&image) })
+    read(Report {
+        app: &"shop".parse().unwrap(),
+        deployment: &deployment,
+        old,
+        new,
+        image: Some(&image),
+        detected_ports: &[].into(),
+    })
 }
 
 #[test]

@@ -73,7 +73,14 @@ pub(super) fn set(
     let awake = Deployment { processes: after, ..deployment.clone() };
     // A release whose artifacts are lost can still be replaced.
     let outgoing = old.as_ref().and_then(|old| controller.artifacts(old).ok()).unwrap_or_default();
-    let report = Report { app: &app.name, deployment: &awake, old: old.as_ref(), new: release, image };
+    let report = Report {
+        app: &app.name,
+        deployment: &awake,
+        old: old.as_ref(),
+        new: release,
+        image,
+        detected_ports: &app.detected_ports,
+    };
     deployment.progress.notes = report.notes((&outgoing, &artifacts));
     if let Some(old) = &old {
         deployment

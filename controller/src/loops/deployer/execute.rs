@@ -88,7 +88,14 @@ impl Subject {
     pub(super) fn report<'a>(&'a self, deployment: &'a Deployment) -> Report<'a> {
         let (new, artifacts) = &self.new;
         let image = artifacts.iter().find_map(|artifact| artifact.image.as_ref());
-        Report { app: &self.app.name, deployment, old: self.old.as_ref().map(|(old, _)| old), new, image }
+        Report {
+            app: &self.app.name,
+            deployment,
+            old: self.old.as_ref().map(|(old, _)| old),
+            new,
+            image,
+            detected_ports: &self.app.detected_ports,
+        }
     }
 }
 
@@ -343,7 +350,7 @@ impl Act<'_> {
             return Ok(change);
         }
         let Some(row) = api::cell::FORMATIONS.get(&self.controller.store, &id)? else { return Ok(change) };
-        let spec = formations::with_detected_ports(app, release, row.value);
+        let spec = formations::with_detected_ports(&self.controller.store, app, release, row.value)?;
         Ok(change.with(|txn| api::cell::FORMATIONS.put_in(txn, &id, &spec)))
     }
 

@@ -292,7 +292,12 @@ impl Mirror {
         }
         if let Some(row) = self.trouble.get(&format!("{app}/{release}")) {
             for (process_type, trouble) in &row.value.processes {
-                side.jobs.entry(process_type.clone()).or_default().blocked = trouble.blocked;
+                let seen = side.jobs.entry(process_type.clone()).or_default();
+                seen.blocked = trouble.blocked;
+                seen.lacks_capacity = matches!(
+                    types::Fault::stamped(&trouble.reason),
+                    Some(types::Fault::NoMemoryLeft | types::Fault::NoCpuLeft | types::Fault::NoCapacity)
+                );
             }
         }
         side
