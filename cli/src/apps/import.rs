@@ -95,7 +95,7 @@ pub(crate) fn import(context: &Context, args: &Import) -> Result<()> {
         endpoints::require_guards(&controller.call(&endpoints::STATUS, &[], &())?.data)?;
     }
     let withheld = databases::separate(context, &controller, &mut contents)?;
-    let absent = databases::without_absent(&controller, &mut contents)?;
+    let absent = databases::without_absent(context, &controller, &mut contents, &name)?;
     warn_of_architecture(&controller, &mut contents, &name);
     let (mut new, mut notes) = request::build(&contents, &name, &front.domain, artifacts(&controller, &contents)?);
     if new.private {
@@ -117,19 +117,7 @@ pub(crate) fn import(context: &Context, args: &Import) -> Result<()> {
     if let Some(deployment) = &imported.deployment {
         follow(&controller, &app, deployment, new.scale.as_ref())?;
     } else if new.release.is_some() {
-        for kind in absent.iter().map(|kind| kind.as_str()) {
-            term::note(&format!(
-                "nothing runs yet: the {kind} database of {} is not in this cluster",
-                contents.app.name
-            ));
-            term::note(&format!("next: slipway resource add {kind} --app {name}"));
-        }
-        if !absent.is_empty() {
-            term::note(
-                "that gives values to the database's own variables among those below; add `--from FILE` to load a dump",
-            );
-        }
-        explain_missing_values(&contents, &name, &withheld);
+        explain_missing_values(&contents, &name, &withheld, &absent);
     }
     let app = controller.call(&endpoints::APP, &[app.id.as_str()], &())?;
     let took = term::duration(os::clock::now().since(start));
@@ -251,9 +239,20 @@ fn follow(controller: &Client, app: &App, deployment: &DeploymentId, scale: Opti
 }
 
 /// Print the commands that start an app whose export has hidden variables.
-fn explain_missing_values(contents: &Contents, name: &AppName, databases: &[databases::Withheld]) {
+fn explain_missing_values(
+    contents: &Contents,
+    name: &AppName,
+    databases: &[databases::Withheld],
+    absent: &[databases::Absent],
+) {
     let mut names = Vec::from_iter(contents.hidden());
     names.retain(|name| databases.iter().all(|database| !database.resource.env.contains_key(name)));
+    for databases::Absent { kind, command, variables } in absent {
+        names.retain(|name| !variables.contains(name));
+        let (kind, original) = (kind.as_str(), &contents.app.name);
+        term::note(&format!("nothing runs yet: the {kind} database of {original} is not in this cluster"));
+        term::note(&format!("next: {command}; add `--from FILE` to load a dump"));
+    }
     for databases::Withheld { kind, resource } in databases {
         term::note(&format!("nothing runs yet: the copy has no {kind} database"));
         term::note(&format!("next: slipway resource add {kind} --app {name}"));

@@ -153,17 +153,16 @@ pub(crate) fn pass_on(controller: &Controller, app: &App, before: &Audience) -> 
                 let mut new = old.clone();
                 new.policy.login_exempt.retain(|path| !is_closed(path));
                 new.policy.password_sha256.take_if(|own| Some(&*own) == before.password_sha256.as_ref());
-                for (own, earlier) in [(&mut new.policy.allow, &before.allow), (&mut new.policy.deny, &before.deny)] {
-                    if own == earlier {
-                        *own = types::ranges::Ranges::NONE;
-                    }
+                if new.policy.allow == before.allow {
+                    new.policy.allow = types::ranges::Ranges::NONE;
                 }
-                route::add_guards(&mut new.policy, guards.clone());
+                new.policy.deny = new.policy.deny.beyond(&before.deny);
+                route::add_guards(&mut new.policy, guards.clone())?;
                 let mut earlier = Audience::of_policy(&old.policy);
                 if !new.policy.deny.is_empty() {
                     earlier.deny = types::ranges::Ranges::NONE;
                 }
-                route::add_guards(&mut new.policy, earlier);
+                route::add_guards(&mut new.policy, earlier)?;
                 if new != *old && !old.policy.public {
                     change = routes::put(change, &preview, &new);
                 }

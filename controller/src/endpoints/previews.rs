@@ -139,7 +139,7 @@ pub(crate) fn admitted(
     let mut all = BTreeMap::new();
     for app in models {
         let mut planned = routes::new_route(&app, "planned".parse().expect("a word is a name"), "");
-        route::add_guards(&mut planned.policy, route::access(controller, &app, settings)?);
+        route::add_guards(&mut planned.policy, route::access(controller, &app, settings)?)?;
         all.insert(app.name.to_string(), Admission::of(&planned, &app.visitors).visitors);
     }
     Ok(all)

@@ -244,6 +244,16 @@ fn preview_follows_a_route_whose_guards_are_tightened() {
     let new = endpoints::NewPreview { branch: "later".into(), ..Default::default() };
     let later = world.client.call(&endpoints::PREVIEW_CREATE, &["blog"], &new).unwrap().name;
     assert!(guards(later.as_str()).deny.contains("198.51.100.9".parse().unwrap()));
+
+    // Two lists that are too long for one route.
+    for (path, first) in [("one", 10), ("two", 11)] {
+        let list = Vec::from_iter((0..1_200).map(|at| format!("{first}.{}.{}.1", at / 200, at % 200))).join(",");
+        cli.run(&format!("route add blog.example.org/{path} deny={list}"));
+    }
+    let new = endpoints::NewPreview { branch: "long".into(), ..Default::default() };
+    let refusal = world.client.call(&endpoints::PREVIEW_CREATE, &["blog"], &new).unwrap_err().to_string();
+    has(&refusal, &["of at most 2000"]);
+    assert!(guards(later.as_str()).deny.contains("198.51.100.9".parse().unwrap()));
 }
 
 #[test]
@@ -294,7 +304,10 @@ fn imported_copy_does_not_share_a_database_unnoticed() {
     has(&world.cli().ok("link --app shared"), &["redis-"]);
     // As if the file came from another cluster.
     let foreign = "--env REDIS_URL=redis://u1:secret@leader.redis-0a1b2c3d.internal:6379";
-    let output = world.cli().ok(&format!("import -f {file} --name moved {foreign}"));
+    let output = world.cli().ok(&format!("import -f {file} --name scripted {foreign}"));
+    has(&output, &["warning: REDIS_URL leads to redis-0a1b2c3d", "slipway resource add redis --app scripted"]);
+    let output = admin.sh(&format!("script -qec 'slipway import -f {file} --name moved {foreign}' /dev/null")).ok();
+    assert!(!output.contains("the file has no values"), "{output}");
     has(&output, &["the redis database of blog is not in this cluster", "slipway resource add redis --app moved"]);
     assert!(world.jobs("moved").is_empty());
 

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use api::controller as endpoints;
 use rpc::Client;
+use types::AppName;
 use types::datastore::Kind;
 use types::provider::Resource;
 use types::secret::HIDDEN;
@@ -53,24 +54,58 @@ pub(super) fn separate(context: &Context, controller: &Client, contents: &mut Co
     Ok(withheld)
 }
 
-/// Take out the variables of each datastore that the export's app had in another cluster. Returns their engines.
-pub(super) fn without_absent(controller: &Client, contents: &mut Contents) -> Result<Vec<Kind>> {
+/// A datastore that the export's app had in another cluster.
+pub(super) struct Absent {
+    pub(super) kind: Kind,
+    /// The command that creates one in its place.
+    pub(super) command: String,
+    /// The variables that were taken out.
+    pub(super) variables: Vec<String>,
+}
+
+/// Take out the variables of each datastore that is not in this cluster, and return those datastores.
+///
+/// Without a terminal, the app starts with them after a warning, as in every release.
+pub(super) fn without_absent(
+    context: &Context,
+    controller: &Client,
+    contents: &mut Contents,
+    app: &AppName,
+) -> Result<Vec<Absent>> {
+    let env = contents.release.as_ref().map(|release| release.env.clone()).unwrap_or_default();
     let mut absent = Vec::new();
-    for kind in Kind::ALL {
-        let variable = format!("{}_URL", kind.engine().variable_prefix);
-        let url = contents.release.as_ref().and_then(|release| release.env.get(&variable));
-        let Some(name) = url.and_then(|url| datastore_in(url, kind)) else { continue };
+    for (variable, url) in &env {
+        let Some(prefix) = variable.strip_suffix("_URL") else { continue };
+        if prefix.ends_with("_POOL") || prefix.ends_with("_READ") {
+            continue;
+        }
+        let Some((kind, name)) = Kind::ALL.into_iter().find_map(|kind| Some((kind, datastore_in(url, kind)?))) else {
+            continue;
+        };
         // A caller who may not see a datastore of this cluster cannot link to it either.
         match controller.call(&endpoints::APP, &[&name], &()) {
-            Err(error) if error.is_not_found() => absent.push(kind),
+            Err(error) if error.is_not_found() => {}
             found => {
                 found?;
                 continue;
             }
         }
+        let alias = if prefix == kind.engine().variable_prefix { String::new() } else { format!(" --as {prefix}") };
+        let command = format!("slipway resource add {}{alias} --app {app}", kind.as_str());
+        if !context.user.is_asked() {
+            term::note(&format!(
+                "warning: {variable} leads to {name}, which is not in this cluster; `{command}` creates a database for it"
+            ));
+            continue;
+        }
         contents.links.retain(|link| link.as_str() != name);
-        for (_, value) in contents.environments().flatten().filter(|(_, value)| value.contains(&name)) {
+        let mut variables = Vec::new();
+        for (variable, value) in contents.environments().flatten().filter(|(_, value)| value.contains(&name)) {
             HIDDEN.clone_into(value);
+            variables.push(variable.clone());
+        }
+        if !variables.is_empty() {
+            absent.push(Absent { kind, command, variables });
         }
     }
     Ok(absent)

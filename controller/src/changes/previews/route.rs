@@ -9,7 +9,7 @@ use types::app::App;
 use types::audience::{Admission, Audience};
 use types::compose::{META_SERVICE, home_of};
 use types::preview::{Preview, PreviewSettings};
-use types::ranges::Ranges;
+use types::ranges::{RANGES_MAX, Ranges};
 use types::route::{ANY_HOST, Policy, Route, RouteKind};
 use types::{ApiError, Fault};
 
@@ -116,7 +116,7 @@ pub(crate) fn with_access(
     let guards = access(controller, parent, settings)?;
     route.policy.password_sha256 = None;
     route.policy.login = false;
-    add_guards(&mut route.policy, guards);
+    add_guards(&mut route.policy, guards)?;
     if !route.policy.login {
         route.policy.login_exempt.clear();
     }
@@ -136,7 +136,7 @@ pub(crate) fn protect(controller: &Controller, app: &App, new: &NewRoute) -> Res
     if let Some(preview) = app.preview.as_ref().filter(|_| new.kind != "tcp") {
         let policy = new.policy.get_or_insert_default();
         hide_from_robots(policy);
-        add_guards(policy, access(controller, &model(controller, preview)?, &preview.settings)?);
+        add_guards(policy, access(controller, &model(controller, preview)?, &preview.settings)?)?;
     }
     Ok(new)
 }
@@ -153,7 +153,7 @@ pub(crate) fn check_closed(controller: &Controller, app: &App, route: &Route) ->
     }
     let (parent, policy) = (model(controller, preview)?, &route.policy);
     let mut required = Route { policy: Policy::default(), ..route.clone() };
-    add_guards(&mut required.policy, access(controller, &parent, &preview.settings)?);
+    add_guards(&mut required.policy, access(controller, &parent, &preview.settings)?)?;
     let required = Admission::of(&required, &app.visitors).visitors;
     let wanted = Audience { login_exempt: Vec::new(), ..Admission::of(route, &app.visitors).visitors };
     let login = required.login;
@@ -250,11 +250,21 @@ fn with_routes(controller: &Controller, parent: &App, mut guards: Audience) -> R
 }
 
 /// Give a policy those of these guards that it lacks.
-pub(crate) fn add_guards(policy: &mut Policy, guards: Audience) {
+pub(crate) fn add_guards(policy: &mut Policy, guards: Audience) -> Result<(), ApiError> {
     policy.login |= guards.login;
     policy.password_sha256 = policy.password_sha256.take().or(guards.password_sha256);
     if policy.allow.is_empty() {
         policy.allow = guards.allow;
     }
     policy.deny = policy.deny.with(&guards.deny);
+    // No longer list could be read back.
+    let count = policy.deny.as_slice().len();
+    if count > RANGES_MAX {
+        let text =
+            format!("a preview denies what all routes of its parent deny: {count} ranges, of at most {RANGES_MAX}");
+        return Err(Fault::Validation
+            .error(text)
+            .hint("move the ranges to the app's own list, with `slipway route visitors`"));
+    }
+    Ok(())
 }
